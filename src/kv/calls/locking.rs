@@ -74,6 +74,15 @@ impl Keyspace<'_> {
         self.use_all(needed(tables, at, name, mode))
     }
 
+    /// Notes that a reply tells a remaining lifetime, and stays true for `millis` more. A transaction whose keys are locked
+    /// later than that runs again at a later date. Otherwise it would measure a lifetime from before it was given.
+    pub(crate) fn note_countdown(&self, millis: i64) {
+        if self.usage.role == Role::Transaction && self.rules().dates_remaining_lifetimes() {
+            let end = self.date().saturating_add_signed(millis + 1);
+            self.usage.expiries.update(|(last, next)| (last, next.min(end)));
+        }
+    }
+
     /// Fails if any key that this lock would cover is locked.
     pub(crate) fn use_all(&self, key: KeyLock) -> Outcome {
         if !self.heeds_locks() {

@@ -164,3 +164,22 @@ fn equal_sets_in_different_groups_give_different_members() {
         assert_eq!(door.call(client, &format!("EVAL \"{DEAL}\" 2 f c")), ":1");
     }
 }
+
+#[test]
+fn no_transaction_reads_a_longer_lifetime_than_a_rival_has_just_given() {
+    let undeclared =
+        "EVAL \"return {redis.call('pttl', 'f'), redis.call('pttl', 'c')}\" 2 {f}x {c}x";
+    for mut door in doors(3) {
+        door.delay_max = 8;
+        let (writer, reader) = (door.connect_to(1), door.connect_to(2));
+        for read in [multi("INCR {f}n; PTTL f; PTTL c"), undeclared.to_owned()] {
+            for _ in 0..20 {
+                door.ask(reader, &read);
+                door.call(writer, "SET c 1 PX 9000");
+                door.call(writer, "SET f 1 PX 9000");
+                let told = door.await_replies(reader, read.lines().count());
+                assert!(integers(&told).iter().max().is_some_and(|&ms| ms <= 9_000), "{told}");
+            }
+        }
+    }
+}

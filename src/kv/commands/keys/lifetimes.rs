@@ -143,12 +143,12 @@ pub(super) fn remaining(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
         Some(0) => -1,
         Some(expiry) => {
             let since = if is_relative { space.now() } else { -space.date_ahead() };
-            let millis = expiry.saturating_sub(since);
-            if matches!(args.id(), Id::PTTL | Id::PEXPIRETIME) {
-                millis
-            } else {
-                millis.saturating_add(500) / 1_000
+            let unit = if matches!(args.id(), Id::PTTL | Id::PEXPIRETIME) { 1 } else { 1_000 };
+            let millis = expiry.saturating_sub(since).saturating_add(unit / 2);
+            if is_relative {
+                space.note_countdown(millis % unit);
             }
+            millis / unit
         }
     });
     Ok(())

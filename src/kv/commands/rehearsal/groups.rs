@@ -26,6 +26,9 @@ const LOCKED_ROUND_WORK: u64 = 2_000;
 /// The most bytes of an `ASK` besides its queries.
 const ENVELOPE_BYTES: usize = 160;
 
+/// How many runs may be repeated for their date. A call that picks other keys each time would never get a date that suits.
+const REDATED_RUNS: u32 = 2;
+
 /// The failure that ends a run which has to be repeated.
 pub(super) const STALE: Failure = Failure::Locked;
 
@@ -58,13 +61,17 @@ pub(super) struct Groups {
     pub(super) limits: Limits,
     /// The number of the last scratch copy.
     scratches: u64,
-    /// A key has changed, or a scratch copy is gone.
+    /// How many runs there were before this one.
+    number: u32,
+    /// A key has changed, a scratch copy is gone, or the date is too early.
     pub(super) is_stale: bool,
 }
 
 #[derive(Default)]
 pub(super) struct Participant {
     clock: Option<Clock>,
+    /// The date of the slot's latest receipt.
+    read_at: u64,
     /// The writes, each as an argument; their count; and the sum of their digests.
     writes: Vec<u8>,
     pub(super) count: u64,
@@ -105,7 +112,7 @@ impl Groups {
         let scratches = content_hash::of_words(setting.nonce, &[number.into()]);
         let (all, writers, date, bytes, is_stale) = Default::default();
         let limits = Limits { work_max: u64::MAX, ..Limits::STANDARD };
-        Self { link, setting, all, writers, date, bytes, limits, scratches, is_stale }
+        Self { link, setting, all, writers, date, bytes, limits, scratches, number, is_stale }
     }
 
     pub(super) const fn has_ranges(&self) -> bool {
@@ -147,6 +154,15 @@ impl Groups {
         // Each slot numbers its writes from 0, so with one seed all slots would draw the same numbers.
         let seed = content_hash::of_words(0, &[self.setting.nonce, slot.number().into()]);
         ExecutionContext::at(date, ahead, (seed, self.setting.string_max as u64))
+    }
+
+    /// By how many milliseconds the last read of a slot came after the run's date. 0 if no later run would mend that, or
+    /// if nobody can have written meanwhile.
+    pub(super) fn lateness(&self, slot: Slot) -> u64 {
+        if self.date.is_none() || self.has_ranges() || self.number >= REDATED_RUNS {
+            return 0;
+        }
+        self.all.get(&slot).map_or(0, |it| it.read_at.saturating_sub(self.context(slot, 0).date()))
     }
 
     /// Adds a write with its reply. `is_replayed`: the slot's scratch copy has it already.
@@ -250,6 +266,7 @@ impl Groups {
                 self.limits.long_reply_max = self.limits.long_reply_max.min(size(reply_max));
                 let own = self.participant(exchange.slot);
                 own.clock.get_or_insert(Clock { date, date_ahead_ms, between });
+                own.read_at = date;
                 exchange.header.reads += 1;
                 if target == Target::Copies && own.is_kept {
                     own.scratch = Some((exchange.header.scratch, exchange.header.reads));

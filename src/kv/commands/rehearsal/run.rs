@@ -74,6 +74,8 @@ struct Known {
     databases: u16,
     /// How far the time of the key's slot is ahead of that of the slot which is asked about it.
     offset: i64,
+    /// The milliseconds from the run's date until the key was fetched. Its lifetime may have been given in between.
+    lateness: u64,
     /// A command has used the key. Other keys were only prefetched.
     is_used: bool,
     /// The scratch copy of the key's slot has the key, or is about to get it.
@@ -185,8 +187,21 @@ impl Run {
             let found = Description::read(&response?).ok_or(MALFORMED)?;
             let Description { sign, removals, databases, offset, .. } = found;
             let (is_loaded, distant) = (self.groups.has_ranges(), Some((0, 0)));
-            let known =
-                Known { sign, removals, databases, offset, is_used: false, is_loaded, distant };
+            let lateness = if found.window[1] == u64::MAX {
+                0
+            } else {
+                self.groups.lateness(self.groups.slot_of(key))
+            };
+            let known = Known {
+                sign,
+                removals,
+                databases,
+                offset,
+                lateness,
+                is_used: false,
+                is_loaded,
+                distant,
+            };
             self.keys.insert(key.to_vec(), known);
             self.key_bytes += KNOWN_BYTES + key.len();
             self.take_in(key, &found)?;
@@ -214,6 +229,12 @@ impl Run {
     pub(super) fn execute(&mut self, database: u8, args: Args<'_>) -> Response {
         let keys: Vec<_> = args.keys().collect();
         self.meet(database, &keys)?;
+        // The next run fetches the key before it chooses its date. `TTL` rounds to the nearest second.
+        self.groups.is_stale |= match args.id() {
+            Id::PTTL | Id::HPTTL | Id::HTTL => self.keys[keys[0]].lateness > 0,
+            Id::TTL => self.keys[keys[0]].lateness >= 500,
+            _ => false,
+        };
         for key in &keys {
             if let Some((cost, rounds)) = self.keys[*key].distant
                 && cost <= (rounds + 1) * self.round_bytes()

@@ -1,6 +1,6 @@
 //! Steps for all of a transaction's slots in a group, sent by hand to one machine that has all slots. `o` is the keeper.
 
-use sunstar_txn::dating::Terms;
+use sunstar_txn::dating::{Terms, Timing};
 use sunstar_txn::traces::{self, Trace};
 use sunstar_txn::{Answer as Told, Keepers, Step, Transaction};
 
@@ -224,4 +224,27 @@ fn a_pop_that_was_prepared_before_an_upgrade_takes_the_members_of_its_reply() {
     host.end(Step::Run, "o");
     let taken = host.at("GET o").split(' ').nth(1).unwrap().replace('_', " ");
     assert_eq!(host.at(&format!("SMISMEMBER p {taken}")), "*3 :0 :0 :0");
+}
+
+#[test]
+fn a_receipt_lapses_if_it_has_measured_a_lifetime_from_before_that_was_given() {
+    let lapses = |version, read| {
+        let mut host = Host::of_version(version);
+        let terms = Terms { date: host.now_ms, ..Terms::default() };
+        host.now_ms += 5;
+        for words in ["HSET o f v", "HPEXPIRE o 9000 FIELDS 1 f", "PEXPIRE o 9000"] {
+            host.at(words);
+        }
+        let step = [Step::Hold.grouped(&transaction(), &terms), call_of([requests_of(&[read])])];
+        Timing::of(&host.step(other(), &step.concat())).unwrap().validity.has_lapsed()
+    };
+    for read in ["PTTL o", "HPTTL o FIELDS 1 f", "HTTL o FIELDS 1 f"] {
+        assert!(
+            lapses(ClusterVersion::NEWEST, read) && !lapses(ClusterVersion::SIXTH, read),
+            "{read}"
+        );
+    }
+    for read in ["TTL o", "PEXPIRETIME o", "PTTL p"] {
+        assert!(!lapses(ClusterVersion::NEWEST, read), "{read} has the same reply at both dates");
+    }
 }

@@ -59,11 +59,13 @@ impl Coordination {
     }
 
     /// Adjusts the date: a group's clock showed `millis` at some moment between `sent` and `answered`.
+    ///
+    /// The date errs towards the past. A transaction that ran ahead of the groups would give its keys too long a lifetime.
     pub(crate) fn note_date(&self, millis: u64, sent: Time, answered: Time) {
         let micros = millis.saturating_mul(1_000);
         let (least, most) =
             (micros.saturating_sub(answered.0), micros.saturating_add(999).saturating_sub(sent.0));
-        self.date_offset.set(Some(self.date_offset.get().unwrap_or(most).max(least).min(most)));
+        self.date_offset.set(Some(self.date_offset.get().unwrap_or(least).max(least).min(most)));
     }
 
     /// The start time of a new transaction or wait. It follows the groups' clocks, so that no node's are always older.

@@ -72,7 +72,11 @@ pub(super) fn remaining(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
             Some(Field { deadline: 0, .. }) => NO_DEADLINE,
             Some(Field { deadline, .. }) => {
                 let since = if is_relative { space.now() } else { -space.date_ahead() };
-                deadline.cast_signed().saturating_sub(since).saturating_add(unit - 1) / unit
+                let millis = deadline.cast_signed().saturating_sub(since).saturating_add(unit - 1);
+                if is_relative {
+                    space.note_countdown(millis % unit);
+                }
+                millis / unit
             }
         });
     }
