@@ -232,7 +232,8 @@ impl KeyCursor<'_> {
     /// Changes anything of the entry, which begins as an empty string if there is none.
     #[inline]
     fn rewrite(&mut self, rewrite: impl FnOnce(&mut Entry)) {
-        if self.position.is_none() {
+        let is_new = self.position.is_none();
+        if is_new {
             self.insert(&[], Meta::default());
         }
         self.record(|entry| Step::Replaced(entry.clone()));
@@ -241,6 +242,13 @@ impl KeyCursor<'_> {
             was_stream = is_stream(entry);
             rewrite(entry);
         });
+        // For keyspace events, adding the entry and filling it are one change.
+        if is_new
+            && !self.name.is_record
+            && let Some(touches) = &mut self.tables.recorder.touches
+        {
+            touches.pop();
+        }
         if was_stream {
             self.note_lost_stream();
         }

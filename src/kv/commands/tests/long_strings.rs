@@ -197,3 +197,11 @@ fn scripts_store_long_strings_and_empty_keys_from_version_4_on() {
     assert_eq!([run(&mut new, long), run(&mut new, empty)], [":4194304", "$1 v"]);
     assert_eq!(new.restored().call(&["ACROSS", "GET", ""]), "$1 v");
 }
+
+#[test]
+fn mset_records_one_event_for_each_pair_of_any_length() {
+    let (mut host, long) = (Host::new(), "x".repeat(1_100_000));
+    host.machine.record_events(Some(1 << b'$'));
+    host.call(&["MSET", "{t}a", &long, "{t}a", &long, "{t}b", "short"]);
+    assert_eq!(host.machine.take_events().len(), 3);
+}
