@@ -147,7 +147,8 @@ impl Interpreter {
         let meter = &Meter::new(outcome.heap, prices);
         match outcome.ending {
             Ending::Returned => {
-                reply::encode(meter, outcome.value, run.is_resp3, invocation.reply_max)
+                let reply_max = run.reply_max().unwrap_or(invocation.reply_max);
+                reply::encode(meter, outcome.value, run.is_resp3, reply_max)
             }
             Ending::Failed => {
                 let mut text = message(meter, outcome.value)?;

@@ -56,6 +56,11 @@ pub trait Host {
         None
     }
 
+    /// Asked when the script has returned: the limit that replaces [`Invocation::reply_max`] after the data that it has read.
+    fn reply_max(&self) -> Option<usize> {
+        None
+    }
+
     /// Whether the script pays for all bytes that Lua and its libraries handle: from cluster version 5 on.
     fn meters_all_bytes(&self) -> bool {
         false

@@ -54,6 +54,8 @@ struct Meter {
     /// The limit of the current call.
     work_max: Cell<u64>,
     terms: Cell<&'static Terms>,
+    /// The bytes by which packed data has grown as the current call read it.
+    unpacked: Cell<usize>,
     /// Nobody wants the result of the running task any more.
     is_cancelled: Cell<bool>,
 }
@@ -66,6 +68,7 @@ thread_local! {
             call_start: Cell::new(0),
             work_max: Cell::new(u64::MAX),
             terms: Cell::new(&Terms::UNLIMITED),
+            unpacked: Cell::new(0),
             is_cancelled: Cell::new(false),
         }
     };
@@ -88,6 +91,7 @@ pub fn begin_call(work_max: u64) {
     METER.with(|meter| {
         meter.call_start.set(meter.spent.get());
         meter.work_max.set(work_max);
+        meter.unpacked.set(0);
     });
 }
 
@@ -106,6 +110,18 @@ pub fn terms() -> &'static Terms {
 /// The current call may take so much more.
 pub fn extend_call(work: u64) {
     METER.with(|meter| meter.work_max.set(meter.work_max.get().saturating_add(work)));
+}
+
+/// Notes that the current call has read data which is `bytes` larger than it is stored.
+#[inline]
+pub fn note_unpacked(bytes: usize) {
+    METER.with(|meter| meter.unpacked.update(|sum| sum.saturating_add(bytes)));
+}
+
+/// The sum of [`note_unpacked`] in the current call. Limits that follow from the size of stored data grow by it.
+#[inline]
+pub fn unpacked() -> usize {
+    METER.with(|meter| meter.unpacked.get())
 }
 
 /// All work of this thread so far, charged or paced.

@@ -6,7 +6,7 @@ use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
 use scoped_tls_hkt::scoped_thread_local;
 
-use crate::{METER, terms, used};
+use crate::{METER, terms, unpacked, used};
 
 /// The deepest script needs 1.3 MiB without optimisation. Pages that are never touched take no memory.
 const STACK_BYTES: usize = 4 << 20;
@@ -127,11 +127,13 @@ pub fn pause() {
 
 fn suspend(yielder: &Yielder<(), u64>) {
     let (used, terms, work_max) = (used(), terms(), METER.with(|meter| meter.work_max.get()));
+    let unpacked = unpacked();
     yielder.suspend(used);
     METER.with(|meter| {
         meter.call_start.set(meter.spent.get() - used);
         meter.work_max.set(work_max);
         meter.terms.set(terms);
+        meter.unpacked.set(unpacked);
     });
 }
 

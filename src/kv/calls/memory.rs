@@ -136,12 +136,20 @@ impl Keyspace<'_> {
     }
 
     fn outer_bound(&self) -> Bound {
-        let bytes = if self.is_in_entry() {
-            self.room_left().max(size(self.tables().bytes()))
-        } else {
-            size(self.state().read_reply_max)
-        };
-        self.reply_bound(self.owner.is_some(), bytes)
+        let (may_be_long, room) = (self.owner.is_some(), self.room_left());
+        if self.is_in_entry() {
+            return self.reply_bound(may_be_long, room.max(size(self.tables().bytes())));
+        }
+        // A read's share of the memory has room for its state as stored. Unpacking that state may take the rest.
+        let share = size(self.state().read_reply_max);
+        let bound = self.reply_bound(may_be_long, share);
+        if may_be_long { bound.growing_to(room.max(share), self.room.exhausted()) } else { bound }
+    }
+
+    /// Whether limits that follow from the state's size grow by what the call unpacks from streams.
+    #[inline]
+    pub(crate) fn credits_unpacked(&self) -> bool {
+        self.rules().credits_unpacked_streams() || !self.is_in_entry()
     }
 
     #[inline]
@@ -150,7 +158,13 @@ impl Keyspace<'_> {
         if !self.charges_working_memory() {
             return bound;
         }
-        bound.within(room.max(FREE_BYTES), self.room.exhausted())
+        let (room, shortage) = (room.max(FREE_BYTES), self.room.exhausted());
+        let bound = bound.within(room, shortage);
+        if may_be_long && self.credits_unpacked() {
+            bound.growing_to(room, shortage)
+        } else {
+            bound
+        }
     }
 }
 

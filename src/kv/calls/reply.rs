@@ -22,7 +22,7 @@ const TOO_LONG: Failure = fixed_limit(
 );
 
 /// A long reply may copy `COPIES_MAX` times its group's state, which has room for all of any key, and `COPIED_MIN` more.
-/// Only a call that repeats the same bytes can get there.
+/// What it unpacks from streams comes on top. So only a call that repeats the same bytes can get there.
 const COPIES_MAX: u64 = 4;
 const COPIED_MIN: u64 = 64 << 20;
 
@@ -50,12 +50,14 @@ pub(crate) struct Reply {
 #[derive(Clone, Copy)]
 pub(crate) struct Bound {
     bytes: usize,
-    /// The failure beyond `bytes`, if the call's room in memory is what sets the bound.
-    shortage: Option<Shortage>,
+    /// Up to here, `bytes` grows by what the call unpacks from streams. At least `bytes`.
+    ceiling: usize,
+    /// The call's room in memory, and the failure of a reply whose bound has reached that room.
+    memory: Option<(usize, Shortage)>,
 }
 
 impl Bound {
-    pub(crate) const NONE: Self = Self { bytes: usize::MAX, shortage: None };
+    pub(crate) const NONE: Self = Self { bytes: usize::MAX, ceiling: usize::MAX, memory: None };
 
     /// The usual bound. The reply may be long if `state_bytes` says how large the state is.
     #[inline]
@@ -63,13 +65,29 @@ impl Bound {
         let bytes = state_bytes.map_or(ELEMENTS_BYTES_MAX, |bytes| {
             usize::try_from(COPIES_MAX * bytes + COPIED_MIN).unwrap_or(usize::MAX)
         });
-        Self { bytes, shortage: None }
+        Self { bytes, ceiling: bytes, memory: None }
     }
 
     /// Tightens the bound for a call that has room for `bytes`, and suffers `shortage` beyond them.
     #[inline]
     pub(crate) const fn within(self, bytes: usize, shortage: Shortage) -> Self {
-        if bytes < self.bytes { Self { bytes, shortage: Some(shortage) } } else { self }
+        if bytes < self.bytes {
+            Self { bytes, ceiling: bytes, memory: Some((bytes, shortage)) }
+        } else {
+            self
+        }
+    }
+
+    /// Lets the bound grow by what the call unpacks from streams. The call suffers `shortage` beyond `ceiling`.
+    #[inline]
+    pub(crate) fn growing_to(self, ceiling: usize, shortage: Shortage) -> Self {
+        let memory = self.memory.or(Some((ceiling, shortage)));
+        Self { ceiling: ceiling.max(self.bytes), memory, ..self }
+    }
+
+    /// The bound, after what the call has unpacked so far.
+    fn grown(self) -> usize {
+        self.bytes.saturating_add(meter::unpacked()).min(self.ceiling)
     }
 }
 
@@ -117,8 +135,8 @@ impl Reply {
     }
 
     /// The bytes that may still be copied into the reply.
-    pub(crate) const fn room(&self) -> usize {
-        self.bound.bytes.saturating_sub(self.copied())
+    pub(crate) fn room(&self) -> usize {
+        self.bound.grown().saturating_sub(self.copied())
     }
 
     /// Forgets what comes after the first `length` bytes.
@@ -331,7 +349,7 @@ impl Reply {
     /// Fails if the reply has become too long.
     #[inline]
     pub(crate) fn check(&self) -> Result<(), Failure> {
-        if self.copied() > self.bound.bytes {
+        if self.copied() > self.bound.bytes && self.copied() > self.bound.grown() {
             return Err(self.too_long());
         }
         Ok(())
@@ -340,8 +358,10 @@ impl Reply {
     /// The failure of a reply that has no [room](Self::room) left.
     #[cold]
     pub(crate) fn too_long(&self) -> Failure {
-        match self.bound.bytes {
-            _ if let Some(shortage) = self.bound.shortage => shortage.into(),
+        match self.bound.grown() {
+            bytes if let Some((_, shortage)) = self.bound.memory.filter(|it| it.0 <= bytes) => {
+                shortage.into()
+            }
             ELEMENTS_BYTES_MAX => TOO_LONG,
             bytes => limit(format!(
                 "ERR the reply would exceed {bytes} bytes, several times all that its group holds: \

@@ -101,6 +101,11 @@ impl<'a> Run<'a> {
             instance: 0,
         }
     }
+
+    /// The host's present limit on the script's reply, if it sets one.
+    pub(crate) fn reply_max(&self) -> Option<usize> {
+        self.host.as_ref()?.reply_max()
+    }
 }
 
 impl binding::Natives for Run<'_> {

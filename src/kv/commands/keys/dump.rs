@@ -28,6 +28,7 @@ pub(super) fn dump(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     };
     let collection = space.without_due(args[1], collection, None);
     let plain_size = collection.plain_size();
+    sunstar_meter::note_unpacked(plain_size.saturating_sub(collection.size()));
     if plain_size > reply.room() {
         return Err(reply.too_long());
     }

@@ -26,9 +26,12 @@ const REMOVALS_PER_STEP: u64 = 64;
 pub(super) struct Account {
     /// The credit that the interpreter has not taken yet.
     due: Credit,
-    memory_left: u64,
-    /// Whether `memory_left` is less than the replies could earn, because the call has no more room.
-    is_cut: bool,
+    /// The memory that replies have earned. It exceeds neither [`Self::earnable`] nor `room`.
+    memory_earned: u64,
+    room: u64,
+    /// The group's size when the script began, and whether what the call unpacks from streams adds to that size.
+    data_bytes: u64,
+    credits_unpacked: bool,
     /// What a removal earns, and all that removals have earned. The latter never exceeds the work done, so a script that
     /// stops removing ends as soon as any other.
     removal_work: u64,
@@ -40,14 +43,15 @@ pub(super) struct Account {
 impl Account {
     pub(super) fn new(space: &Keyspace<'_>) -> Self {
         let state = space.state();
-        let earnable = (STATE_COPIES_MAX * state.data_bytes()).min(MEMORY_MAX);
         // Between two collections a script may have twice its limit.
         let room =
-            if space.charges_working_memory() { space.room_left() as u64 / 2 } else { earnable };
+            if space.charges_working_memory() { space.room_left() as u64 / 2 } else { MEMORY_MAX };
         Self {
             due: Credit::default(),
-            memory_left: earnable.min(room),
-            is_cut: room < earnable,
+            memory_earned: 0,
+            room,
+            data_bytes: state.data_bytes(),
+            credits_unpacked: space.credits_unpacked(),
             removal_work: space.limits.work_max / REMOVALS_PER_CALL,
             work_earned: 0,
             lowest_bytes: state.nominal_bytes(),
@@ -56,8 +60,9 @@ impl Account {
 
     /// Credits the script for a command whose reply has `reply_bytes`.
     pub(super) fn note_command(&mut self, space: &Keyspace<'_>, reply_bytes: usize) {
-        let memory = (BYTES_PER_REPLY_BYTE * reply_bytes as u64).min(self.memory_left);
-        self.memory_left -= memory;
+        let left = self.earnable().min(self.room).saturating_sub(self.memory_earned);
+        let memory = (BYTES_PER_REPLY_BYTE * reply_bytes as u64).min(left);
+        self.memory_earned += memory;
         self.due.memory += memory;
         let bytes = space.state().nominal_bytes();
         if bytes < self.lowest_bytes {
@@ -69,8 +74,14 @@ impl Account {
     }
 
     /// Whether a larger allowance would have let the script hold more.
-    pub(super) const fn lacks_room(&self) -> bool {
-        self.is_cut && self.memory_left == 0
+    pub(super) fn lacks_room(&self) -> bool {
+        self.room < self.earnable() && self.memory_earned == self.room
+    }
+
+    /// The most memory that replies can earn, given enough room.
+    fn earnable(&self) -> u64 {
+        let unpacked = if self.credits_unpacked { meter::unpacked() as u64 } else { 0 };
+        (STATE_COPIES_MAX * (self.data_bytes + unpacked)).min(MEMORY_MAX)
     }
 
     pub(super) fn take(&mut self) -> Option<Credit> {

@@ -30,6 +30,8 @@ enum Uncallable {
 
 pub(super) struct Host<'h, 'k> {
     pub(super) space: &'h mut Keyspace<'k>,
+    /// The reply to which the script's result will be added.
+    pub(super) reply: &'h Reply,
     /// The rights of the script's user, or `None` if everything is permitted.
     pub(super) grants: Option<Grants<'h>>,
     /// The size of `grants`. Each key is compared with all of them, which counts as work.
@@ -81,6 +83,10 @@ impl sunstar_lua::Host for Host<'_, '_> {
         } else {
             work + (grown + out.len() as u64) / BYTES_PER_INSTRUCTION
         }
+    }
+
+    fn reply_max(&self) -> Option<usize> {
+        Some(self.reply.room())
     }
 
     fn meters_all_bytes(&self) -> bool {

@@ -81,8 +81,17 @@ fn interpret(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
     let words = || flags.split(|&byte| byte == b' ' && has_words);
     let client = words().find_map(|word| word.strip_prefix(CLIENT)).unwrap_or_default();
     let is_monitored = words().any(|word| word == MONITORED);
-    let mut host =
-        Host { space, grants, grants_bytes, may_write, client, is_monitored, limit: None, account };
+    let mut host = Host {
+        space,
+        reply,
+        grants,
+        grants_bytes,
+        may_write,
+        client,
+        is_monitored,
+        limit: None,
+        account,
+    };
     let result = sunstar_lua::run(&invocation, &mut host);
     let lacks_room = match &result {
         Err(Exceeded::Memory(_)) => host.account.as_ref().is_some_and(Account::lacks_room),

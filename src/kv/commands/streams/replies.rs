@@ -28,11 +28,17 @@ pub(super) fn fields(fields: Option<EntryFields<'_>>, reply: &mut Reply) -> Outc
         reply.null_array();
         return reply.check();
     };
+    let start = reply.len();
     reply.array(2 * fields.count());
     fields.pairs().try_for_each(|[name, value]| {
         reply.element(name)?;
         reply.element(value)
-    })
+    })?;
+    if fields.is_packed() {
+        let plain = size_of::<StreamId>() + reply.len() - start;
+        sunstar_meter::note_unpacked(plain.saturating_sub(fields.stored_size()));
+    }
+    Ok(())
 }
 
 /// A count or a time, which Redis keeps in 64 bits and reports with a sign.

@@ -270,3 +270,25 @@ fn earlier_versions_know_none_of_it() {
         host.owned(&call_of(["MGET", "{t}k", "{t}k"])).starts_with(b"-ERR the values together")
     );
 }
+
+#[test]
+fn a_stream_whose_shared_names_unpack_to_many_times_the_state_is_read_whole() {
+    let mut host = Host::of_version(ClusterVersion::SIXTH);
+    let fill = "for i = 1, 40000 do redis.call('xadd', '{t}s', '*', ARGV[1], 1) end";
+    assert_eq!(host.call(&["RUN", "", "", "", fill, "0", &"n".repeat(2_000)]), "_");
+    let is_whole = |reply: Vec<u8>| Handle::read(&reply).is_some_and(|it| it.length > 80_000_000);
+    let (dump, range) = (call_of(["DUMP", "{t}s"]), call_of(["XRANGE", "{t}s", "-", "+"]));
+    assert!(!host.owned_read(&dump).starts_with(b"-"));
+    host.machine.allow_reads(1 << 20, 1 << 20);
+    assert!(host.owned_read(&range).starts_with(b"-OOM"), "memory still bounds the reply");
+    host.machine.allow_reads(100 << 20, 1 << 20);
+    assert!(is_whole(host.owned_read(&range)));
+
+    assert!(
+        host.owned(&dump).starts_with(b"-ERR the reply"),
+        "released entries replay as they ran"
+    );
+    host.machine.raise(ClusterVersion::NEWEST);
+    let script = "return redis.call('xrange', '{t}s', '-', '+')";
+    assert!(is_whole(host.owned(&call_of(["RUN", "", "", "", script, "0"]))));
+}

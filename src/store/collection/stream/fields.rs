@@ -45,6 +45,11 @@ impl<'a> EntryFields<'a> {
         Self::packed(bytes, values)
     }
 
+    /// Whether the entry is packed, so that its names are not part of its [stored size](Self::stored_size).
+    pub const fn is_packed(&self) -> bool {
+        self.names.is_some()
+    }
+
     /// Bytes that the entry itself holds.
     pub const fn stored_size(&self) -> usize {
         self.bytes.len()
