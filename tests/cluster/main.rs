@@ -9,6 +9,7 @@ mod across;
 mod backup;
 mod cores;
 mod cpuset;
+mod descriptors;
 mod exactly_once;
 mod exporting;
 mod first_start;

@@ -83,6 +83,10 @@ impl Handshakes {
         self.sockets.values().next().copied().filter(|_| self.sockets.len() > max)
     }
 
+    pub(super) fn contains(&self, token: Token) -> bool {
+        self.numbers.contains_key(&token)
+    }
+
     pub(super) fn end(&mut self, token: Token) {
         if let Some(number) = self.numbers.remove(&token) {
             self.sockets.remove(&number);

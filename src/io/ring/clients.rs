@@ -1,10 +1,8 @@
 //! New connections. A native client is greeted, and moves to the core of the group that it names.
 
 use std::io::Write;
-use std::net::{Shutdown, TcpStream};
-use std::os::fd::AsRawFd;
+use std::net::Shutdown;
 
-use rustix::process::{Resource, getrlimit};
 use sunstar_client::Credentials;
 use sunstar_peering::Ending;
 use sunstar_resp::NativeClient;
@@ -18,9 +16,6 @@ use super::socket::Handed;
 use super::sockets::Token;
 use crate::security::Port;
 
-/// Descriptors that clients leave to the node itself, at most: for its log, snapshots, other nodes and administrators.
-const DESCRIPTORS_KEPT_MAX: u64 = 128;
-
 const TOO_MANY: &str = "max number of clients reached";
 
 impl Core {
@@ -28,26 +23,30 @@ impl Core {
     pub(super) fn accept(&mut self) {
         // Until every core can be asked, `Starting` answers at the administration port.
         let not_yet = (!self.node.starting.progress.is_loaded()).then_some(Port::Admin);
-        let keep = |port, mut stream: &TcpStream| {
+        let budget = self.descriptor_budget();
+        let keep = |port, Handed { stream, permit, .. }: &mut Handed| {
+            let has_room = budget.admits(port, stream);
+            if has_room && matches!(port, Port::Client | Port::Resp) {
+                *permit = self.node.permits.take(1, budget);
+            }
+            // At the client port only the greeting tells a client from a node, which needs no permit.
             let refusal = match port {
-                Port::Client if is_one_too_many(stream) => {
+                Port::Client if !has_room => {
                     self.peering.client_reply(self.id, Some(TOO_MANY.to_owned()))
                 }
-                Port::Resp if is_one_too_many(stream) => {
-                    format!("-ERR {TOO_MANY}\r\n").into_bytes()
-                }
-                _ => return true,
+                Port::Resp if permit.is_none() => format!("-ERR {TOO_MANY}\r\n").into_bytes(),
+                _ => return has_room,
             };
             // A new socket takes the refusal at once, unless its client has left.
             let _ = stream.set_nonblocking(true).and_then(|()| stream.write_all(&refusal));
             let _ = stream.shutdown(Shutdown::Write);
             false
         };
-        for (port, stream, address) in self.listening.accept(self.now, not_yet, keep) {
+        for (port, handed) in self.listening.accept(self.now, not_yet, keep) {
             let config = &self.node.config;
             let core = match port {
                 Port::Admin => {
-                    self.admit_administrator(stream);
+                    self.admit_administrator(handed.stream);
                     continue;
                 }
                 // A core that is still loading would leave the connection unanswered.
@@ -56,7 +55,6 @@ impl Core {
                 }
                 _ => self.id,
             };
-            let handed = Handed::new(stream, address);
             if core == self.id {
                 self.admit(handed, port);
             } else {
@@ -67,7 +65,11 @@ impl Core {
 
     /// Begins the handshake of a new connection.
     pub(super) fn admit(&mut self, handed: Handed, port: Port) {
+        let is_stranger = handed.permit.is_none();
         let Some(token) = self.sockets.insert(handed, Role::Arriving(port)) else { return };
+        if is_stranger {
+            self.add_stranger(token, port);
+        }
         if let Some(oldest) = self.auth.handshakes.begin(token, self.auth.security.handshakes_max) {
             self.end_handshake(oldest, &CloseReason::Displaced);
         }
@@ -75,6 +77,22 @@ impl Core {
         if self.auth.security.tls.is_none() {
             self.enter(token, port);
         }
+    }
+
+    /// Notes a connection that has no permit, and closes an older one that has not greeted if they are too many.
+    fn add_stranger(&mut self, token: Token, port: Port) {
+        let budget = self.descriptor_budget();
+        let is_silent = |token| self.auth.handshakes.contains(token);
+        if let Some(oldest) = self.strangers.add(token, port, budget, is_silent) {
+            self.close_for_descriptors(oldest);
+        }
+    }
+
+    fn close_for_descriptors(&mut self, token: Token) {
+        if let Some(socket) = self.sockets.get(token) {
+            self.listening.complaints.note_refusal(self.now, socket.address);
+        }
+        self.close(token, &CloseReason::NoDescriptor);
     }
 
     /// Stops waiting for a handshake. A plain Redis client owes none, and may be silent for as long as it likes.
@@ -139,9 +157,18 @@ impl Core {
         Ok(())
     }
 
-    pub(super) fn adopt_client(&mut self, handed: Handed, credentials: Option<&Credentials>) {
+    pub(super) fn adopt_client(&mut self, mut handed: Handed, credentials: Option<&Credentials>) {
         let address = handed.address;
+        // The budget has room for other nodes' connections. One that only claims to be a node's fails to log in.
+        let (node_user, _) = self.auth.guard.borrow().node_credentials();
+        let is_node = credentials.is_some_and(|it| it.parts().0 == node_user);
+        handed.permit.take_if(|_| is_node);
+        let has_room = is_node || handed.permit.is_some();
         let Some(token) = self.sockets.insert(handed, Role::Client) else { return };
+        if !has_room {
+            self.send(token, self.peering.client_reply(self.id, Some(TOO_MANY.to_owned())));
+            return self.close_for_descriptors(token);
+        }
         match self.log_in(credentials, address, "native") {
             Ok(login) => {
                 let client = NativeClient::new(&self.auth.guard.borrow(), login, address);
@@ -170,12 +197,4 @@ impl Core {
             }
         }
     }
-}
-
-/// Whether `stream` took one of the last descriptors, which are kept for the node itself.
-fn is_one_too_many(stream: &TcpStream) -> bool {
-    let Some(max) = getrlimit(Resource::Nofile).current else { return false };
-    // The system gives out the lowest free descriptor, so its number tells how many are in use.
-    let number = u64::try_from(stream.as_raw_fd()).expect("descriptors count from 0");
-    number >= max - (max / 8).min(DESCRIPTORS_KEPT_MAX)
 }

@@ -4,6 +4,7 @@ use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use rustix::process::{Resource, getrlimit};
 use sunstar_base::{AlignedBuf, CoreId, Time, UserTable};
 use sunstar_peering::{Deadlines, Incarnations, Peering, Settings};
 use sunstar_reactor::map_bytes::encode_map;
@@ -13,6 +14,7 @@ use super::authentication::Authentication;
 use super::buffers::clients_max;
 use super::contention::Contention;
 use super::dealer::Dealer;
+use super::descriptors::{Budget, Demand, Strangers};
 use super::dialling::Dialler;
 use super::exports::Download;
 use super::gather::Gather;
@@ -75,6 +77,7 @@ pub(crate) struct Core {
     pub(super) dealer: Dealer,
     pub(super) dialler: Dialler,
     pub(super) sockets: Sockets,
+    pub(super) strangers: Strangers<Token>,
     /// Bytes that clients' sockets may hold.
     pub(super) buffers_max: usize,
     /// The deadlines of clients that have to greet, or to leave.
@@ -161,6 +164,7 @@ impl Core {
             dealer: Dealer::new(id),
             dialler: Dialler::new(bell),
             sockets: Sockets::default(),
+            strangers: Strangers::new(),
             buffers_max: clients_max(config.core_memory()),
             deadlines: Deadlines::default(),
             effects: None,
@@ -187,6 +191,20 @@ impl Core {
         if self.reactor.is_quiescent() {
             self.disk.close_end_mark(self.reactor.durable_log_end());
         }
+    }
+
+    /// How the process's descriptors are divided now. Both the limit and the cluster can change while the node runs.
+    pub(super) fn descriptor_budget(&self) -> Budget {
+        let config = &self.node.config;
+        // A node that was never reached is taken to be like this one.
+        let cores_of = |smp| u64::from(if smp == 0 { config.cores() } else { smp });
+        let demand = Demand {
+            cores: config.cores().into(),
+            other_cores: self.peering.nodes().values().map(|it| cores_of(it.smp)).sum(),
+            groups: self.peering.map().groups.len() as u64,
+            segments: config.memory / config.segment_bytes,
+        };
+        Budget::new(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX), demand)
     }
 
     /// Passes an input to the reactor.

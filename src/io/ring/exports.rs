@@ -8,6 +8,7 @@ use sunstar_base::{ConnectionId, Micros, Time};
 use sunstar_client::Credentials;
 
 use super::core::Core;
+use super::descriptors::Permit;
 use super::role::CloseReason;
 use super::sockets::Token;
 use crate::exporting::{Chunk, Export};
@@ -23,6 +24,9 @@ const KEEPALIVE_INTERVAL: Micros = Micros::from_secs(1);
 /// file and some chunks.
 const DOWNLOADS_MAX: usize = 8;
 
+/// The descriptors of an export beside its connections to the groups: temporary files, and a client of the cluster.
+const EXPORT_DESCRIPTORS: u64 = 8;
+
 /// How long a client may read nothing before it is closed, as by Redis' `repl-timeout`. A newcomer
 /// that finds no place displaces one after the shorter time.
 const STALL_MAX: Micros = Micros::from_secs(60);
@@ -32,6 +36,8 @@ const CROWDED_STALL_MAX: Micros = Micros::from_secs(2);
 pub(super) struct Download {
     /// The file being made or sent; `None` while the client waits for its turn.
     export: Option<Export>,
+    /// The descriptors that the export's thread opens, which no ceiling bounds.
+    permit: Option<Permit>,
     ticket: u64,
     connection: ConnectionId,
     /// When the last empty line was sent; `None` once the file has begun.
@@ -83,6 +89,7 @@ impl Core {
         let stall = Stall { backlog: 0, since: now };
         self.downloads.push(Download {
             export: None,
+            permit: None,
             ticket,
             connection,
             keepalive_at: Some(now),
@@ -90,10 +97,14 @@ impl Core {
         });
     }
 
-    fn start_export(&self) -> Result<Export, String> {
+    fn start_export(&self) -> Result<(Export, Permit), String> {
         let exporter = self.node.config.exporter.ok_or("this node makes none")?;
         let source = self.source();
-        Export::start(move || exporter(&source)).map_err(|error| error.to_string())
+        // Both ends of a connection may be in this process.
+        let count = EXPORT_DESCRIPTORS + 2 * self.peering.map().owning_groups().len() as u64;
+        let permit = self.node.permits.take(count, self.descriptor_budget());
+        let permit = permit.ok_or_else(|| CloseReason::NoDescriptor.to_string())?;
+        Ok((Export::start(move || exporter(&source)).map_err(|error| error.to_string())?, permit))
     }
 
     /// The addresses and credentials with which a thread of this node reads the cluster.
@@ -150,7 +161,9 @@ impl Core {
             }
             if download.export.is_none() && !must_wait {
                 match self.start_export() {
-                    Ok(export) => download.export = Some(export),
+                    Ok((export, permit)) => {
+                        (download.export, download.permit) = (Some(export), Some(permit));
+                    }
                     Err(cause) => return Some(Err(cause)),
                 }
             }

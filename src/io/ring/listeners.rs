@@ -5,12 +5,13 @@
 
 use std::io;
 use std::mem::MaybeUninit;
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use rustix::event::{Timespec, epoll};
 use sunstar_base::{Micros, Time};
 
+use super::socket::Handed;
 use crate::security::Port;
 use crate::system::{Bell, Interest, Ring, calls, die};
 
@@ -60,7 +61,27 @@ pub(super) struct Listening {
     listeners: Listeners,
     /// Connections may be waiting. The epoll is edge-triggered and does not report them twice.
     is_due: bool,
-    complained: Option<Time>,
+    pub(super) complaints: Complaints,
+}
+
+/// Keeps the log's lines about refused connections rare.
+#[derive(Default)]
+pub(super) struct Complaints {
+    last: Option<Time>,
+}
+
+impl Complaints {
+    /// Logs that a connection with `address` was given up for want of descriptors, unless that was said lately.
+    pub(super) fn note_refusal(&mut self, now: Time, address: SocketAddr) {
+        if self.maybe_begin(now) {
+            tracing::warn!(%address, "connections are refused: descriptors run out (ulimit -n)");
+        }
+    }
+
+    fn maybe_begin(&mut self, now: Time) -> bool {
+        self.last.take_if(|last| now.since(*last) >= COMPLAINT_INTERVAL);
+        self.last.is_none().then(|| self.last = Some(now)).is_some()
+    }
 }
 
 impl Listening {
@@ -77,7 +98,7 @@ impl Listening {
         add(bell.as_fd(), BELL)?;
         listeners.all().try_for_each(|(_, listener)| add(listener.as_fd(), LISTENER))?;
         ring.watch(EPOLL, &epoll, Interest::Readable);
-        Ok(Self { epoll, listeners, is_due: true, complained: None })
+        Ok(Self { epoll, listeners, is_due: true, complaints: Complaints::default() })
     }
 
     /// Takes the epoll's events, and watches it again.
@@ -103,13 +124,9 @@ impl Listening {
         &mut self,
         now: Time,
         not_yet: Option<Port>,
-        mut keep: impl FnMut(Port, &TcpStream) -> bool,
-    ) -> Vec<(Port, TcpStream, SocketAddr)> {
+        mut keep: impl FnMut(Port, &mut Handed) -> bool,
+    ) -> Vec<(Port, Handed)> {
         let mut accepted = Vec::new();
-        let mut may_complain = || {
-            self.complained.take_if(|last| now.since(*last) >= COMPLAINT_INTERVAL);
-            self.complained.is_none().then(|| self.complained = Some(now)).is_some()
-        };
         self.is_due = not_yet.is_some();
         'listeners: for (port, listener) in
             self.listeners.all().filter(|(port, _)| Some(*port) != not_yet)
@@ -117,17 +134,20 @@ impl Listening {
             for _ in 0..ACCEPTS_MAX {
                 calls::count();
                 match listener.accept() {
-                    Ok((stream, address)) if keep(port, &stream) => {
-                        accepted.push((port, stream, address));
+                    Ok((stream, address)) => {
+                        let mut handed = Handed::new(stream, address);
+                        if keep(port, &mut handed) {
+                            accepted.push((port, handed));
+                        } else {
+                            self.complaints.note_refusal(now, address);
+                        }
                     }
-                    Ok((_, address)) if may_complain() => {
-                        tracing::warn!(%address, "clients are refused: descriptors run out (ulimit -n)");
-                    }
-                    Ok(_) => {}
                     Err(error) => match error.kind() {
                         io::ErrorKind::WouldBlock => continue 'listeners,
                         io::ErrorKind::Interrupted | io::ErrorKind::ConnectionAborted => {}
-                        _ if may_complain() => tracing::warn!(%error, "cannot accept a connection"),
+                        _ if self.complaints.maybe_begin(now) => {
+                            tracing::warn!(%error, "cannot accept a connection");
+                        }
                         _ => break,
                     },
                 }

@@ -20,6 +20,7 @@ mod clients;
 mod contention;
 mod core;
 mod dealer;
+mod descriptors;
 mod dialling;
 mod encryption;
 mod exports;

@@ -98,12 +98,19 @@ impl Core {
 
     /// Begins to connect to another node, if an address was found for its `name`.
     pub(super) fn call(&mut self, caller: Caller, name: &str, address: Option<SocketAddr>) {
-        let mut connect = |role| {
+        let budget = self.descriptor_budget();
+        let mut connect = |role: Role| {
             let address = address?;
             let tunnel = self.auth.security.outgoing().map(|tls| tls.connect(name)).transpose();
             let tunnel =
                 tunnel.inspect_err(|error| tracing::warn!(%error, "cannot connect")).ok()?;
-            let token = self.sockets.connect(address, tunnel, role);
+            let token = self.sockets.connect(address, tunnel, role, |socket| {
+                let is_admitted = role.port().is_some_and(|port| budget.admits(port, socket));
+                if !is_admitted {
+                    self.listening.complaints.note_refusal(self.now, address);
+                }
+                is_admitted
+            });
             if token.is_none() {
                 self.dialler.failed(address);
             }

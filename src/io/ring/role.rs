@@ -83,6 +83,8 @@ pub(super) enum CloseReason {
     Plain,
     #[error("it was the oldest of too many handshakes (--handshakes-max)")]
     Displaced,
+    #[error("descriptors run out (ulimit -n)")]
+    NoDescriptor,
     #[error("{0}")]
     Login(LoginError),
     #[error("its user is gone")]
@@ -135,6 +137,7 @@ impl CloseReason {
             _ if role == Role::Parted => true,
             Self::Ended
             | Self::Revoked
+            | Self::NoDescriptor
             | Self::Login(LoginError::Outdated | LoginError::Throttled)
             | Self::Protocol(
                 Ending::Answered | Ending::Idle | Ending::Removed | Ending::Superseded,

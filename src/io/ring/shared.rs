@@ -1,4 +1,4 @@
-//! What all cores of a node share. Only the signals to stop and the figures of `INFO` change: a signal handler
+//! What all cores of a node share. Only the signals to stop, the count of clients and the figures of `INFO` change: a signal handler
 //! has no place in the mesh, and a figure is not worth waking a core for.
 
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use sunstar_base::CoreId;
 use sunstar_wal::Superblock;
 
+use super::descriptors::Permits;
 use super::mesh::Sleeper;
 use crate::config::NodeConfig;
 use crate::data_dir::DataDir;
@@ -29,6 +30,7 @@ pub(crate) struct Node {
     /// How many cores owe no answer any more, while the node stops.
     pub(super) quiescent_cores: AtomicUsize,
     pub(super) figures: Vec<CoreFigures>,
+    pub(super) permits: Permits,
 }
 
 /// What one core holds, for the others to add up.
@@ -73,6 +75,7 @@ impl Node {
             starts_over,
             quiescent_cores,
             figures,
+            permits: Permits::default(),
         }
     }
 

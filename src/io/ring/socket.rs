@@ -13,6 +13,7 @@ use sunstar_base::AlignedBuf;
 use sunstar_tls::Tunnel;
 
 use super::buffers::Held;
+use super::descriptors::Permit;
 use super::gather::Habit;
 use super::role::{CloseReason, Role};
 use crate::system::{Interest, Ring, calls};
@@ -42,17 +43,20 @@ pub(super) struct Handed {
     /// The bytes that were read after the connection's greeting.
     pub(super) rest: AlignedBuf,
     pub(super) tunnel: Option<Box<Tunnel>>,
+    /// The permit, if the connection counts as a client's.
+    pub(super) permit: Option<Permit>,
 }
 
 impl Handed {
     /// A connection on which nothing has happened.
     pub(super) const fn new(stream: TcpStream, address: SocketAddr) -> Self {
-        Self { stream, address, rest: AlignedBuf::new(), tunnel: None }
+        Self { stream, address, rest: AlignedBuf::new(), tunnel: None, permit: None }
     }
 }
 
 pub(super) struct Socket {
     stream: TcpStream,
+    permit: Option<Permit>,
     /// The address of the other end.
     pub(super) address: SocketAddr,
     pub(super) role: Role,
@@ -121,7 +125,7 @@ enum Writing {
 
 impl Socket {
     pub(super) fn new(
-        Handed { stream, address, rest, tunnel }: Handed,
+        Handed { stream, address, rest, tunnel, permit }: Handed,
         role: Role,
         held: Held,
     ) -> io::Result<Self> {
@@ -130,6 +134,7 @@ impl Socket {
         let ended = tunnel.as_ref().is_some_and(|it| it.is_ended()).then_some(CloseReason::Ended);
         Ok(Self {
             stream,
+            permit,
             address,
             role,
             habit: Habit::default(),
@@ -220,6 +225,7 @@ impl Socket {
             address: self.address,
             rest: AlignedBuf::copy_of(rest),
             tunnel: self.tunnel,
+            permit: self.permit,
         })
     }
 

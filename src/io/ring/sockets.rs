@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with};
 use sunstar_tls::Tunnel;
@@ -19,6 +20,8 @@ pub(super) struct Token(pub(super) u64);
 const INDEX_BITS: u32 = 16;
 /// Sockets of one core, at most.
 const SOCKETS_MAX: usize = 1 << INDEX_BITS;
+/// The entries of a core's table that clients leave to connections with other nodes.
+const KEPT_FOR_NODES: usize = 4_096;
 
 impl Token {
     fn index(self) -> usize {
@@ -57,16 +60,17 @@ impl Sockets {
             .ok()
     }
 
-    /// Begins to connect. Bytes sent meanwhile wait.
+    /// Begins to connect, if the new socket `may_keep` its descriptor. Bytes sent meanwhile wait.
     pub(super) fn connect(
         &mut self,
         address: SocketAddr,
         tunnel: Option<Tunnel>,
         role: Role,
+        may_keep: impl FnOnce(&OwnedFd) -> bool,
     ) -> Option<Token> {
         let tunnel = tunnel.map(Box::new);
-        let inserted =
-            connect(address).and_then(|handed| self.try_insert(Handed { tunnel, ..handed }, role));
+        let inserted = connect(address, may_keep)
+            .and_then(|handed| self.try_insert(Handed { tunnel, ..handed }, role));
         inserted
             .inspect_err(|error| tracing::debug!(%address, ?role, %error, "cannot connect"))
             .ok()
@@ -174,8 +178,9 @@ impl Sockets {
     }
 
     fn try_insert(&mut self, handed: Handed, role: Role) -> io::Result<Token> {
-        if self.len() == SOCKETS_MAX {
-            return Err(io::Error::other(format!("{SOCKETS_MAX} connections on this core")));
+        let max = SOCKETS_MAX - if role.is_client() { KEPT_FOR_NODES } else { 0 };
+        if self.len() >= max {
+            return Err(io::Error::other(format!("{max} connections on this core")));
         }
         let socket = Some(Socket::new(handed, role, self.buffers.begin(role))?);
         let number = self.free.pop().unwrap_or_else(|| {
@@ -209,10 +214,13 @@ fn submit(
     }
 }
 
-fn connect(address: SocketAddr) -> io::Result<Handed> {
+fn connect(address: SocketAddr, may_keep: impl FnOnce(&OwnedFd) -> bool) -> io::Result<Handed> {
     let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
     let socket = socket_with(family, SocketType::STREAM, flags, Some(ipproto::TCP))?;
+    if !may_keep(&socket) {
+        return Err(rustix::io::Errno::MFILE.into());
+    }
     match rustix::net::connect(&socket, &address) {
         Ok(()) | Err(rustix::io::Errno::INPROGRESS) => Ok(Handed::new(socket.into(), address)),
         Err(error) => Err(error.into()),

@@ -232,8 +232,10 @@ fn a_call_to_nobody_ends() {
     on_every_kernel(|mut table| {
         // Nobody listens at the port of a connection's calling end.
         let (_, other) = table.accept(Role::Client);
-        let token =
-            table.sockets.connect(other.local_addr().unwrap(), None, Role::Calling).unwrap();
+        let token = table
+            .sockets
+            .connect(other.local_addr().unwrap(), None, Role::Calling, |_| true)
+            .unwrap();
         assert!(table.input(token).is_err());
     });
 }
