@@ -31,6 +31,8 @@ pub(super) struct Authentication {
     pub(super) authors: VecMap<u64, (GroupId, String)>,
     /// The node has logged the warning that it has no password.
     pub(super) has_warned: bool,
+    /// The password that the node was started with has been compared with the stored users.
+    pub(super) has_compared_password: bool,
     /// The version of the table whose unusable settings the log has named.
     pub(super) reviewed_version: u64,
 }
@@ -68,6 +70,7 @@ impl Authentication {
             parked: Vec::new(),
             authors: VecMap::new(),
             has_warned: false,
+            has_compared_password: false,
             reviewed_version: 0,
         }
     }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use sunstar_acl::{Edit, EditAnswer, EditorOutput, Event, Login, LoginError, Reason};
-use sunstar_admin::{Admission, Asker, Denied, Query};
+use sunstar_admin::{Admission, Asker, Denied, Query, Unchanged};
 use sunstar_base::{CoreId, Freshness, GroupId};
 use sunstar_client::Credentials;
 use sunstar_reactor::{AdminAnswer, AdminOutcome, Input, MasterRequest};
@@ -38,6 +38,7 @@ impl Core {
         }
         if self.id == CoreId(0) {
             self.warn_if_exposed();
+            self.warn_of_ignored_password();
             self.warn_of_settings();
             for query in std::mem::take(&mut self.auth.parked) {
                 self.take_query(query);
@@ -67,6 +68,18 @@ impl Core {
                 "NO PASSWORD: anybody who reaches this node can read, write and administer the cluster. Set one with \
                  --password-file, or serve only this host with --protected-mode"
             );
+        }
+    }
+
+    /// Warns once if the node was started with a password that the cluster's users do not have.
+    fn warn_of_ignored_password(&mut self) {
+        let guard = self.auth.guard.borrow();
+        if guard.freshness() == Freshness::Current
+            && !std::mem::replace(&mut self.auth.has_compared_password, true)
+            && guard.ignores_first_password()
+        {
+            let Unchanged { setting, reason } = Unchanged::password();
+            tracing::warn!(setting, "the configured password is ignored: {reason}");
         }
     }
 

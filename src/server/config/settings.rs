@@ -38,7 +38,7 @@ pub(crate) struct Settings {
     pub(super) groups: Option<u32>,
     pub(super) lanes: Option<u16>,
     pub(crate) skip_commands: Vec<CommandId>,
-    pub(super) password_file: Option<PathBuf>,
+    pub(crate) password_file: Option<PathBuf>,
     pub(super) tls_cert_file: Option<PathBuf>,
     pub(super) tls_key_file: Option<PathBuf>,
     pub(super) tls_peer_cert_file: Option<PathBuf>,

@@ -30,7 +30,9 @@ pub(super) struct Running {
     config: Config,
     /// What the cores were given last.
     security: Security,
+    /// The files of the certificates, and that of the password.
     watch: Watch,
+    password_watch: Watch,
 }
 
 impl Running {
@@ -42,6 +44,7 @@ impl Running {
         refilter: Refilter,
     ) -> Result<(Self, Security, Access), String> {
         let watch = Watch::new(config.settings.tls_files().as_ref());
+        let password_watch = Watch::of(&config.settings.password_file);
         let (security, access) = config.load_security()?;
         warn_of_certificates(&security);
         let has_clients_filter = false;
@@ -53,6 +56,7 @@ impl Running {
             config,
             security: security.clone(),
             watch,
+            password_watch,
         };
         Ok((running, security, access))
     }
@@ -102,6 +106,7 @@ impl Reload for Running {
         let newer = sources::gather(file.as_deref(), flags).map_err(|it| it.to_string())?;
         let config = Config::read(&newer, machine).map_err(|it| it.to_string())?;
         let watch = Watch::new(config.settings.tls_files().as_ref());
+        let password_watch = Watch::of(&config.settings.password_file);
         let (security, _) = config.load_security()?;
         self.check_form(&config, &security)?;
         if !self.has_clients_filter {
@@ -111,6 +116,7 @@ impl Reload for Running {
         let unchanged = self.unchanged(&newer, &security);
         unchanged.iter().for_each(Unchanged::log);
         (self.config, self.security, self.watch) = (config, security.clone(), watch);
+        self.password_watch = password_watch;
         Ok((security, unchanged))
     }
 
@@ -122,6 +128,12 @@ impl Reload for Running {
 
     /// Leaves the configuration file alone: somebody may be preparing it for a later step.
     fn renew(&mut self) -> Option<Security> {
+        if self.password_watch.has_settled_change() {
+            self.password_watch.accept();
+            tracing::warn!(
+                "the password file has changed, which changes no password: use `sunstar ctl user set`"
+            );
+        }
         if !self.watch.has_settled_change() {
             return None;
         }
@@ -174,7 +186,11 @@ struct Watch {
 
 impl Watch {
     fn new(files: Option<&NodeFiles>) -> Self {
-        let paths: Vec<_> = files.into_iter().flat_map(NodeFiles::paths).cloned().collect();
+        Self::of(files.into_iter().flat_map(NodeFiles::paths))
+    }
+
+    fn of<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> Self {
+        let paths: Vec<_> = paths.into_iter().cloned().collect();
         let served = hash_of(&paths);
         Self { paths, served, seen: served, refused: None }
     }

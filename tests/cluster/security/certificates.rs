@@ -130,3 +130,17 @@ fn a_reload_says_what_it_did_not_change() {
     site.configure("");
     assert!(site.ctl("reload", "").contains("security.password_file is not changed"));
 }
+
+#[test]
+fn the_log_says_that_a_changed_password_file_changes_no_password() {
+    const IGNORED: &str = "the configured password is ignored";
+    let mut site = Site::start(Shape { nodes: 1, smp: 1 }, LOCKED);
+    site.ctl("user set", "app on");
+    fs::write(site.file("password"), "second-secret").unwrap();
+    let node = site.cluster.node(0);
+    wait_until("the running node warns", || node.log().contains("the password file has changed"));
+    assert!(!node.log().contains(IGNORED));
+    node.kill();
+    node.start();
+    wait_until("the restarted node warns", || node.log().contains(IGNORED));
+}
