@@ -29,15 +29,24 @@ class Once extends Redis.Command {
   }
 }
 
-/** Has a command carried out exactly once, however often it has to be sent. */
+/** The command may have run. Send it again only with the same session and sequence number. */
+class OutcomeUnknown extends Error {}
+
+/** Errors that say nothing about earlier attempts. */
+const REFUSAL =
+  /^(UNCERTAIN|LOADING|CLUSTERDOWN|TRYAGAIN|MOVED|OOM|MISCONF|NOREPLICAS|SESSION_EXPIRED|NOAUTH|WRONGPASS|NOPERM|DENIED|ERR max number)/;
+
+/** Executes a command at most once. Returns its reply, or throws its error or `OutcomeUnknown`. */
 async function once(key, session, sequence, ...command) {
-  for (let attemptsLeft = 9; ; attemptsLeft--) {
+  for (let attempt = 0; ; attempt++) {
     try {
       return await client.sendCommand(new Once(key, session, sequence, ...command));
     } catch (error) {
-      // What the server said is final, unless it does not know.
-      const isFinal = error instanceof Redis.ReplyError && !error.message.startsWith("UNCERTAIN");
-      if (isFinal || attemptsLeft === 0) throw error;
+      if (error instanceof Redis.ReplyError && !REFUSAL.test(error.message)) throw error;
+      if (attempt === 9 || error.message.startsWith("SESSION_EXPIRED")) {
+        throw new OutcomeUnknown(`outcome unknown: ${error.message}`, { cause: error });
+      }
+      await new Promise((resolve) => setTimeout(resolve, 20 * 2 ** attempt));
     }
   }
 }

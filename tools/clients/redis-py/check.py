@@ -52,18 +52,24 @@ def refused(words):
         raise Wrong(f"it was not refused with {words!r}")
 
 
+class OutcomeUnknown(Exception):
+    """The command may have run. Send it again only with the same session and sequence number."""
+
+
 def once(client, key, session, sequence, *command):
-    """Has a command carried out exactly once, however often it has to be sent."""
+    """Executes a command at most once. Returns its reply, or raises its error or OutcomeUnknown."""
     for attempt in range(10):
         try:
             return client.execute_command("ONCE", key, session, sequence, *command)
-        # A cluster's client that finds no node for a moment raises what is no RedisError.
+        # RedisCluster raises a RedisClusterException while it reaches no node.
         except (redis.RedisError, redis.exceptions.RedisClusterException) as error:
-            # What the server said is final, unless it does not know, or nobody leads just now.
-            passes = isinstance(error, (redis.exceptions.ClusterDownError, redis.exceptions.TryAgainError))
-            is_final = isinstance(error, redis.ResponseError) and not str(error).startswith("UNCERTAIN")
-            if attempt == 9 or is_final and not passes:
+            # A refusal says nothing about earlier attempts. Those not named here have classes of their own.
+            refusals = ("UNCERTAIN", "MISCONF", "NOREPLICAS", "SESSION_EXPIRED", "DENIED", "max number")
+            is_plain = type(error) in (redis.ResponseError, redis.exceptions.NoScriptError)
+            if is_plain and not str(error).startswith(refusals):
                 raise
+            if attempt == 9 or str(error).startswith("SESSION_EXPIRED"):
+                raise OutcomeUnknown(f"outcome unknown: {error}") from error
             time.sleep(0.02 * 2**attempt)
 
 
@@ -363,7 +369,7 @@ def main():
                 print("right", flush=True)
         except Wrong as wrong:
             print("wrong", str(wrong).encode("unicode_escape").decode(), flush=True)
-        except (redis.RedisError, redis.exceptions.RedisClusterException) as error:
+        except (redis.RedisError, redis.exceptions.RedisClusterException, OutcomeUnknown) as error:
             print("broken", repr(error).encode("unicode_escape").decode(), flush=True)
 
 

@@ -23,7 +23,8 @@ pub(crate) fn check(
     libraries: &Libraries,
     tally: &mut Tally,
 ) {
-    let keys = clients.iter().flat_map(|client| ["once", "plain"].map(|way| key(client, way)));
+    let keys =
+        clients.iter().flat_map(|client| ["once", "plain", "expiring"].map(|way| key(client, way)));
     let losses = Losses::of(keys);
     let nodes = Nodes::start_behind(testbed, layout, &losses);
     let door = nodes.door().to_string();
@@ -37,14 +38,20 @@ pub(crate) fn check(
                     let mut count = |times: u64, way: &str| {
                         conversation.order(&format!("count {} {times} {way}", key(client, way)))
                     };
-                    (count(increments, "once"), count(increments / 10, "plain"))
+                    let (once, plain) =
+                        (count(increments, "once"), count(increments / 10, "plain"));
+                    let order = format!("count {} {} once", key(client, "expiring"), Losses::EVERY);
+                    (once, plain, conversation.order(&order))
                 })
             })
             .collect();
         threads.into_iter().map(|thread| thread.join().expect("a client's own count")).collect()
     });
-    for (client, (once, plain)) in clients.iter().zip(counted) {
+    for (client, (once, plain, expired)) in clients.iter().zip(counted) {
         report(client, increments, &losses, (&once, &plain), tally);
+        if !matches!(&expired, Answer::Broken(said) if said.contains("outcome unknown")) {
+            tally.deviates(client.name, &format!("a lost answer, then SESSION_EXPIRED: {expired}"));
+        }
     }
 }
 

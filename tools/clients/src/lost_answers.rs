@@ -7,7 +7,7 @@
 //! ```
 //!
 //! What was asked for has been done, and the client has not heard of it: its library, or its program, asks
-//! again.
+//! again. Under `ONCE` that repeat is refused, as by a node that has just restarted.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufReader, Write};
@@ -79,9 +79,14 @@ impl Losses {
             // What was refused has not happened: clients hear of it.
             if let (Some(key), Reply::Integer(_)) =
                 (asked.recv().map_err(io::Error::other)?, answer)
-                && (self.0[&key].fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(Self::EVERY)
             {
-                return Ok(());
+                let before = self.0[&key].fetch_add(1, Ordering::Relaxed);
+                if (before + 1).is_multiple_of(Self::EVERY) {
+                    return Ok(());
+                }
+                if let Some(refusal) = refusal_for(&key, before) {
+                    raw = format!("-{refusal}\r\n").into_bytes();
+                }
             }
             client.write_all(&raw)?;
         }
@@ -92,6 +97,26 @@ impl Losses {
         let [name, key, ..] = command.elements() else { return None };
         let (name, key) = (name.to_string().to_uppercase(), key.to_string());
         (["INCR", "INCRBY", "ONCE"].contains(&&*name) && self.0.contains_key(&key)).then_some(key)
+    }
+}
+
+/// The error that replaces the answer to an increment of `key`, after `before` others. Only the repeat after a loss gets one.
+fn refusal_for(key: &str, before: u64) -> Option<&'static str> {
+    const REFUSALS: [&str; 8] = [
+        "LOADING the node is starting",
+        "CLUSTERDOWN the group has no leader",
+        "TRYAGAIN too much is in flight",
+        "OOM command not allowed",
+        "MISCONF the disk is full",
+        "NOREPLICAS Not enough good replicas to write.",
+        "ERR max number of clients reached",
+        "UNCERTAIN outcome unknown",
+    ];
+    let loss = usize::try_from(before / Losses::EVERY).ok()?.checked_sub(1)?;
+    match key.rsplit(':').next().filter(|_| before.is_multiple_of(Losses::EVERY))? {
+        "once" => Some(REFUSALS[loss % REFUSALS.len()]),
+        "expiring" => Some("SESSION_EXPIRED open a new session"),
+        _ => None,
     }
 }
 

@@ -15,8 +15,9 @@ mod door;
 mod families;
 
 use std::io::{BufRead, Write};
+use std::time::Duration;
 
-use redis::{Cmd, RedisError, RedisResult};
+use redis::{Cmd, RedisError};
 
 use door::{Door, Way};
 
@@ -24,12 +25,21 @@ use door::{Door, Way};
 enum Failure {
     /// What was answered, and what Redis would have.
     Wrong(String),
-    Broken(RedisError),
+    Broken(String),
 }
 
 impl From<RedisError> for Failure {
     fn from(error: RedisError) -> Self {
-        Self::Broken(error)
+        Self::Broken(error.to_string())
+    }
+}
+
+impl From<OnceError> for Failure {
+    fn from(error: OnceError) -> Self {
+        match error {
+            OnceError::Failed(error) => error.into(),
+            OnceError::OutcomeUnknown(error) => Self::Broken(format!("outcome unknown: {error}")),
+        }
     }
 }
 
@@ -44,7 +54,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         let answer = match carry_out(&mut door, &order) {
             Ok(said) => format!("right {said}"),
             Err(Failure::Wrong(what)) => format!("wrong {}", what.escape_debug()),
-            Err(Failure::Broken(error)) => format!("broken {}", error.to_string().escape_debug()),
+            Err(Failure::Broken(error)) => format!("broken {}", error.escape_debug()),
         };
         writeln!(std::io::stdout(), "{}", answer.trim_end())?;
     }
@@ -83,27 +93,42 @@ fn count(door: &mut Door, key: &str, times: u64) -> Result<String, Failure> {
     Ok(format!("{value}, {failed} errors"))
 }
 
-/// Has a command carried out exactly once, however often it has to be sent.
+/// Why `once` has no reply.
+enum OnceError {
+    /// The command's own error.
+    Failed(RedisError),
+    /// The command may have run. Send it again only with the same session and sequence number.
+    OutcomeUnknown(RedisError),
+}
+
+/// Executes a command at most once.
 fn once<T: redis::FromRedisValue>(
     door: &mut Door,
     key: &str,
     session: &str,
     sequence: u64,
     command: &[&str],
-) -> RedisResult<T> {
+) -> Result<T, OnceError> {
     let mut once = redis::cmd("ONCE");
     once.arg(key).arg(session).arg(sequence).arg(command);
-    let mut attempts_left = 9;
+    let mut attempt = 0;
     loop {
         match door.ask(&once) {
-            // What the server said is final, unless it does not know.
-            Err(error)
-                if attempts_left > 0
-                    && (error.is_io_error() || error.code() == Some("UNCERTAIN")) =>
-            {
-                attempts_left -= 1;
+            Ok(reply) => return Ok(reply),
+            Err(error) if is_own_error(&error) => return Err(OnceError::Failed(error)),
+            Err(error) if attempt == 9 || error.code() == Some("SESSION_EXPIRED") => {
+                return Err(OnceError::OutcomeUnknown(error));
             }
-            outcome => return outcome,
+            Err(_) => std::thread::sleep(Duration::from_millis(20 << attempt)),
         }
+        attempt += 1;
     }
+}
+
+/// Whether an error is the command's own. A refusal says nothing about earlier attempts.
+fn is_own_error(error: &RedisError) -> bool {
+    const REFUSALS: &str = "UNCERTAIN LOADING CLUSTERDOWN TRYAGAIN MOVED OOM MISCONF NOREPLICAS SESSION_EXPIRED \
+                            NOAUTH WRONGPASS NOPERM DENIED";
+    error.code().is_some_and(|code| !REFUSALS.split(' ').any(|it| it == code))
+        && !error.detail().is_some_and(|it| it.starts_with("max number"))
 }
