@@ -156,7 +156,7 @@ fn a_node_that_was_down_when_another_was_replaced_learns_of_it() {
 /// Before version 6 the groups wait for the command, which makes each state last.
 #[test]
 fn a_volume_that_returns_to_groups_which_have_put_it_out_votes_again() {
-    for version in [5, 6] {
+    for version in [5, sunstar::base::ClusterVersion::NEWEST.0] {
         let mut cluster = testbed().prepare(Shape { nodes: 3, smp: 1 });
         cluster.set("cluster-version-max", version);
         cluster.start_all();

@@ -35,7 +35,8 @@ fn inspect(words: &[&str]) -> Value {
 
 #[test]
 fn a_schedule_waits_for_its_share_and_the_next_one_leaves_its_backups() {
-    for version in ["--cluster-version-max=5", "--cluster-version-max=6"] {
+    let newest = format!("--cluster-version-max={}", sunstar::base::ClusterVersion::NEWEST.0);
+    for version in ["--cluster-version-max=5", &newest] {
         let mut cluster = testbed().start_with(ONE, &[version]);
         let [point, share] = ["a b?#%20", "share"].map(|name| cluster.directory().join(name));
         let to = point.to_str().unwrap();
