@@ -58,6 +58,7 @@ pub use api::{
 #[cfg(feature = "tokio")]
 pub use drivers::tokio;
 pub use drivers::{asynchronous, blocking};
+pub use sunstar_base::ClusterId;
 #[cfg(feature = "tls")]
 #[doc(inline)]
 pub use sunstar_tls::{ClientTls, TlsError};

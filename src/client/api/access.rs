@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use sunstar_base::ClusterId;
+
 /// A user's name and password. `Debug` does not show the password.
 #[derive(Clone)]
 pub struct Credentials {
@@ -9,7 +11,7 @@ pub struct Credentials {
     password: Vec<u8>,
 }
 
-/// Credentials and TLS. The default has neither.
+/// Credentials, TLS, and the cluster that is meant. The default has none of them.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Access {
@@ -18,6 +20,8 @@ pub struct Access {
     /// Without it connections are not encrypted. Needs the feature `tls`.
     #[cfg(feature = "tls")]
     pub tls: Option<sunstar_tls::ClientTls>,
+    /// The only cluster that the client uses. With zero, that is the first one that answers.
+    pub cluster: ClusterId,
 }
 
 impl Credentials {
@@ -44,6 +48,12 @@ impl Access {
     pub fn with_user(mut self, user: impl Into<Vec<u8>>, password: impl Into<Vec<u8>>) -> Self {
         self.credentials = Some(Credentials::new(user, password));
         self
+    }
+
+    /// Sets [`cluster`](Self::cluster).
+    #[must_use]
+    pub fn with_cluster(self, cluster: ClusterId) -> Self {
+        Self { cluster, ..self }
     }
 
     /// Sets [`tls`](Self::tls).

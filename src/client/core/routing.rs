@@ -1,13 +1,11 @@
 //! Where commands go: slot → channel, node → address, as the newest shard map says.
 
 use sunstar_base::collections::VecMap;
-use sunstar_base::{ClusterId, NodeId, Slot};
+use sunstar_base::{NodeId, Slot};
 
 /// What the newest shard map says.
 #[derive(Debug, Default)]
 pub(super) struct Routing {
-    /// The cluster the map came from; another cluster's map is refused.
-    pub(super) cluster: ClusterId,
     /// The map's number.
     pub(super) epoch: u64,
     /// Each node's address for clients.

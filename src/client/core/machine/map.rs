@@ -1,6 +1,6 @@
 //! A new shard map: channels for the groups that came, and none for those that went.
 
-use sunstar_base::{ConnectionId, GroupId};
+use sunstar_base::{ClusterId, ConnectionId, GroupId};
 use sunstar_wire::map::ClusterView;
 
 use super::{Core, Distrust};
@@ -15,15 +15,12 @@ impl Core {
         connection: ConnectionId,
         view: &ClusterView,
     ) -> Result<(), Distrust> {
-        if let Some(routing) = &self.shared.routing {
-            if routing.cluster != view.cluster {
-                return Err(Distrust);
-            }
-            if routing.epoch > view.epoch {
-                self.map.done(connection, &mut self.shared);
-                self.shared.map_stale = true;
-                return Ok(());
-            }
+        self.check_cluster(view.cluster)?;
+        self.cluster = view.cluster;
+        if self.shared.routing.as_ref().is_some_and(|routing| routing.epoch > view.epoch) {
+            self.map.done(connection, &mut self.shared);
+            self.shared.map_stale = true;
+            return Ok(());
         }
         if self.shared.routing.as_ref().is_none_or(|routing| routing.epoch < view.epoch) {
             self.forget_detours();
@@ -35,9 +32,23 @@ impl Core {
         Ok(())
     }
 
+    /// Distrusts a node of another cluster. Before the first map that counts as a refusal, since the seeds are wrong.
+    pub(super) fn check_cluster(&mut self, found: ClusterId) -> Result<(), Distrust> {
+        if self.cluster.accepts(found) {
+            return Ok(());
+        }
+        // A node that is starting may not know its cluster yet.
+        if !self.is_ready() && found != ClusterId(0) {
+            let (found, meant) = (found.0, self.cluster.0);
+            self.handle_refusal(&format!(
+                "another cluster answers: {found:016x}, not {meant:016x}"
+            ));
+        }
+        Err(Distrust)
+    }
+
     fn install(&mut self, view: &ClusterView) {
-        let mut routing =
-            Routing { cluster: view.cluster, epoch: view.epoch, ..Routing::default() };
+        let mut routing = Routing { epoch: view.epoch, ..Routing::default() };
         for node in &view.nodes {
             routing.addresses.insert(node.node, node.client_address.clone());
             self.shared.learn_smp(node.node, node.smp);

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use sunstar_base::collections::VecMap;
 use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_base::sources::Name;
-use sunstar_base::{ConnectionId, GroupId, Micros, PeerCore, Slot, Time};
+use sunstar_base::{ClusterId, ConnectionId, GroupId, Micros, PeerCore, Slot, Time};
 use sunstar_wire::client::{OperationKind, Outcome as Fate, ReplyView, parse_reply};
 use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scan, scan};
 use sunstar_wire::handshake::{ClientHelloReply, is_lasting_refusal};
@@ -41,6 +41,8 @@ use crate::api::{
 pub struct Core {
     shared: Shared,
     credentials: Option<Credentials>,
+    /// The cluster that every connection must reach. Zero until the caller or the first map names one.
+    cluster: ClusterId,
     /// How often nodes have refused the client since one last let it in, and the last reason.
     refusals: Option<(usize, String)>,
     /// One per group that the newest map lists or that has a command in doubt; a group keeps its
@@ -95,6 +97,7 @@ impl Core {
             script_notes: None,
             shared,
             credentials: None,
+            cluster: ClusterId(0),
             refusals: None,
             channels: Vec::new(),
             vacant: Vec::new(),
@@ -244,6 +247,20 @@ impl Core {
         self.credentials = credentials;
     }
 
+    /// Uses no cluster but this one. Zero means the first that answers.
+    ///
+    /// # Panics
+    /// If the client already has a shard map.
+    pub fn set_cluster(&mut self, cluster: ClusterId) {
+        assert!(!self.is_ready(), "the client already uses cluster {:016x}", self.cluster.0);
+        self.cluster = cluster;
+    }
+
+    /// The cluster that the client uses; zero until one is set or has answered.
+    pub const fn cluster(&self) -> ClusterId {
+        self.cluster
+    }
+
     /// Why the client is not let in, once it was refused as often as it has seeds.
     pub fn refusal(&self) -> Option<&str> {
         let (count, reason) = self.refusals.as_ref()?;
@@ -277,9 +294,8 @@ impl Core {
     /// The connection stands.
     pub fn handle_connected(&mut self, connection: ConnectionId, now: Time) {
         self.shared.advance(now);
-        let cluster = self.shared.routing.as_ref().map(|routing| routing.cluster);
         let Some(link) = self.shared.links.get_mut(&connection) else { return };
-        link.greet(cluster.unwrap_or_default(), self.credentials.as_ref());
+        link.greet(self.cluster, self.credentials.as_ref());
         self.shared.output(connection);
     }
 
@@ -493,6 +509,7 @@ impl Core {
                     self.handle_refusal(reason);
                     return Err(Distrust);
                 }
+                self.check_cluster(hello.cluster)?;
                 if hello.refusal.is_some() || hello.protocol != PROTOCOL_VERSION {
                     return Err(Distrust);
                 }

@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Waker};
 use futures_io::{AsyncRead, AsyncWrite};
 use sunstar_base::call::call_of;
 use sunstar_base::collections::{Map, VecMap};
-use sunstar_base::{ConnectionId, Micros, Time};
+use sunstar_base::{ClusterId, ConnectionId, Micros, Time};
 
 use crate::api::{
     Answer, At, ClientError, Command, CommandError, Credentials, Multi, MultiAnswer, Options,
@@ -123,6 +123,14 @@ impl<R: Runtime> Client<R> {
     /// [`Runtime::connect`] return an encrypted stream.
     pub fn set_credentials(&self, credentials: Credentials) {
         self.shared.state.borrow_mut().core.set_credentials(Some(credentials));
+    }
+
+    /// Uses no cluster but this one; call it before the driver runs.
+    ///
+    /// # Panics
+    /// If the client already has a shard map.
+    pub fn set_cluster(&self, cluster: ClusterId) {
+        self.shared.state.borrow_mut().core.set_cluster(cluster);
     }
 
     /// Submits a command at once; the future is its outcome. Commands submitted before the driver

@@ -1,8 +1,8 @@
 //! The blocking client and its operations.
 
-use sunstar_base::Time;
 use sunstar_base::call::call_of;
 use sunstar_base::collections::Map;
+use sunstar_base::{ClusterId, Time};
 
 use super::sockets::Sockets;
 use crate::api::collections::{Request, RequestError};
@@ -61,6 +61,7 @@ impl Client {
             next_ticket: 1,
         };
         client.core.set_credentials(access.credentials.clone());
+        client.core.set_cluster(access.cluster);
         let until = client.clock.now() + options.operation_timeout;
         while !client.core.is_ready() {
             if let Some(reason) = client.core.refusal() {
@@ -214,6 +215,11 @@ impl Client {
             }
             self.turn(None);
         }
+    }
+
+    /// The cluster that this client uses.
+    pub const fn cluster(&self) -> ClusterId {
+        self.core.cluster()
     }
 
     /// What this client went through.

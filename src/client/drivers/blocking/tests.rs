@@ -101,3 +101,14 @@ fn nobody_there_is_said_in_time() {
     let nobody: [&str; 0] = [];
     assert!(matches!(Client::connect(&nobody, options), Err(ConnectError::NoAddress)));
 }
+
+#[test]
+fn a_client_uses_only_the_cluster_that_it_names() {
+    let served = Served::start(1, Faults::default());
+    let connect = |cluster| {
+        let access = crate::Access::default().with_cluster(crate::ClusterId(cluster));
+        Client::connect_with(&served.addresses, repeatable(), &access).map(|it| it.cluster().0)
+    };
+    assert_eq!([0, 7].map(|it| connect(it).unwrap()), [7, 7]);
+    assert!(connect(8).unwrap_err().to_string().contains("another cluster answers"));
+}

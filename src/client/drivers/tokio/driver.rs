@@ -79,6 +79,7 @@ impl Driver {
         let origin = Instant::now();
         let mut core = Core::new(addresses, options);
         core.set_credentials(access.credentials.clone());
+        core.set_cluster(access.cluster);
         let driver = Self {
             core,
             access: access.clone(),
