@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use sunstar_acl::Users;
-use sunstar_base::{NodeId, WallTime};
+use sunstar_base::{ClusterId, NodeId, WallTime};
 use sunstar_client::Credentials;
 use sunstar_tls::ClientTls;
 
@@ -28,6 +28,8 @@ type Taken = (WallTime, u64);
 
 /// A cluster, as one of its nodes reaches it.
 pub struct Source {
+    /// The cluster's identity, which every connection checks.
+    pub cluster: ClusterId,
     /// Each node's client address.
     pub nodes: Vec<(NodeId, String)>,
     /// The credentials with which one node logs in to another.

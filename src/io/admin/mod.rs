@@ -13,6 +13,7 @@ mod archiving;
 mod call;
 mod cluster;
 mod http;
+mod identity;
 mod joiners;
 mod monitoring;
 mod pages;
@@ -31,6 +32,7 @@ mod transport;
 pub use access::UserOperation;
 pub use archiver::{Archiver, Roster, Source};
 pub use archiving::Archiving;
+pub use identity::{CLUSTER_HEADER, cluster_in};
 pub use pages::Names;
 pub use query::{
     Asker, Awaited, Detail, Identified, Inbox, MapCopy, MemberIdentity, Observation, Query, post,

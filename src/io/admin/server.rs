@@ -21,13 +21,14 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, StatusCode};
 use rustix::event::{PollFd, PollFlags, poll};
-use sunstar_base::Micros;
+use sunstar_base::{ClusterId, Micros};
 use sunstar_metrics::Host;
 use sunstar_tls::NodeTls;
 
 use super::admission::admit;
 use super::call::WithUsage;
 use super::http::text;
+use super::identity;
 use super::pages::Names;
 use super::query::{Inbox, Query};
 use super::routes::Target;
@@ -54,6 +55,7 @@ const TIME_SLICE: Duration = Duration::from_hours(24 * 365);
 
 /// Serves connections until it is dropped.
 pub struct Server {
+    cluster: ClusterId,
     connections: flume::Sender<(TcpStream, Visit)>,
     /// Each open connection has a reference to the inbox, so the references count the connections.
     inbox: Arc<Inbox>,
@@ -61,6 +63,7 @@ pub struct Server {
 }
 
 struct Visit {
+    cluster: ClusterId,
     address: SocketAddr,
     tls: Option<NodeTls>,
     accepts_plain: bool,
@@ -75,10 +78,14 @@ impl Server {
     ///
     /// # Errors
     /// If the system refuses a thread.
-    pub fn start(inbox: Inbox, with_usage: fn(Host) -> Host) -> io::Result<Self> {
+    pub fn start(
+        cluster: ClusterId,
+        inbox: Inbox,
+        with_usage: fn(Host) -> Host,
+    ) -> io::Result<Self> {
         let (connections, arrivals) = flume::unbounded();
         threads::spawn("admin", move || run(&arrivals))?;
-        Ok(Self { connections, inbox: Arc::new(inbox), with_usage })
+        Ok(Self { cluster, connections, inbox: Arc::new(inbox), with_usage })
     }
 
     /// Takes over a connection, or closes it if there are too many. Unless `accepts_plain`, only probes are answered
@@ -95,7 +102,8 @@ impl Server {
         }
         let Ok(address) = stream.peer_addr() else { return };
         let (inbox, with_usage) = (self.inbox.clone(), self.with_usage);
-        let visit = Visit { address, tls, accepts_plain, names, inbox, with_usage };
+        let visit =
+            Visit { cluster: self.cluster, address, tls, accepts_plain, names, inbox, with_usage };
         self.connections.send((stream, visit)).expect("its thread ends after this is dropped");
     }
 }
@@ -154,7 +162,7 @@ fn as_thread(stream: TcpStream, visit: Visit) -> io::Result<()> {
 }
 
 async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Visit) {
-    let Visit { address, tls, accepts_plain, names, inbox, with_usage } = &visit;
+    let Visit { cluster, address, tls, accepts_plain, names, inbox, with_usage } = &visit;
     let transport = match within(HANDSHAKE_TIME, Transport::open(stream, tls.as_ref())).await {
         Some(Ok(transport)) => transport,
         Some(Err(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
@@ -169,7 +177,13 @@ async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Visit) {
         has_asked.set(true);
         let is_probe = Target::new(request.method(), request.uri().path()).right(&[]).is_none();
         Ok::<_, Infallible>(match (lacks_tls, is_probe) {
-            (false, _) => admit(request, *address, inbox, names, *with_usage).await,
+            (false, _) => {
+                let answer = match identity::refusal(request.headers(), *cluster) {
+                    Some(refusal) => refusal,
+                    None => admit(request, *address, inbox, names, *with_usage).await,
+                };
+                identity::labelled(answer, *cluster)
+            }
             // A kubelet has no client certificate. It learns the status and no reasons.
             (true, true) => {
                 let status = admit(request, *address, inbox, names, *with_usage).await.status();
@@ -264,6 +278,7 @@ mod tests {
         let (sender, queries) = flume::unbounded();
         let inbox = Inbox::new(move |query| _ = sender.send(query));
         let visit = Visit {
+            cluster: ClusterId(7),
             address: client.local_addr().unwrap(),
             tls: None,
             accepts_plain: true,

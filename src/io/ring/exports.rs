@@ -116,7 +116,13 @@ impl Core {
         let roster =
             Roster::of(guard.users(), self.reactor.cluster_version().rules().has_settings());
         let tls = self.auth.security.outgoing().cloned();
-        Source { nodes, credentials: Credentials::new(name, key), tls, roster }
+        Source {
+            cluster: self.node.config.cluster,
+            nodes,
+            credentials: Credentials::new(name, key),
+            tls,
+            roster,
+        }
     }
 
     /// At each tick: goes on with every download, and reports those that have ended.

@@ -48,7 +48,7 @@ impl Questions {
                 node.starting.progress.clone(),
                 inbox.clone(),
             )?,
-            server: Server::start(inbox, with_usage)?,
+            server: Server::start(node.config.cluster, inbox, with_usage)?,
             queries,
             operations: Tickets::new(),
             reports: Tickets::new(),

@@ -15,7 +15,7 @@ use sunstar_backup::Cut;
 use sunstar_base::SLOT_COUNT;
 use sunstar_cli::failure::Failure;
 use sunstar_rdb::Writer;
-use sunstar_remote::master::governing;
+use sunstar_remote::master::{Master, governing};
 use tempfile::{Builder, NamedTempFile};
 
 use super::arguments;
@@ -161,7 +161,7 @@ fn convert(
 fn unpack(matches: &ArgMatches) -> Result<(Spool, Cut, Option<Origin>), Failure> {
     let Some(location) = matches.get_one::<String>("backup") else {
         let (rate, timeout) = (arguments::rate(matches), arguments::timeout(matches));
-        let (spool, cut) = spool_cut(Links::new(matches)?, rate, timeout)?;
+        let (spool, cut) = spool_cut(Links::new(&Master::read(matches))?, rate, timeout)?;
         return Ok((spool, cut, None));
     };
     let (backup, origin) = choosing::read(matches, &arguments::store(matches, location)?)?;

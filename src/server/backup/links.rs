@@ -9,13 +9,13 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use clap::ArgMatches;
 use sunstar_admin::Source;
 use sunstar_backup::{Question, Replica, Response};
 use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_base::{AlignedBuf, ClusterId, CoreId, GroupId, Micros, NodeId};
 use sunstar_cli::failure::Failure;
-use sunstar_client::{Access, Credentials, Options, blocking::Client};
+use sunstar_client::blocking::{Client, ConnectError};
+use sunstar_client::{Access, Credentials, Options};
 use sunstar_load_engine::ports;
 use sunstar_placement::ShardMap;
 use sunstar_remote::connection;
@@ -38,23 +38,12 @@ const BUSY_MAX: Duration = Duration::from_secs(10);
 /// Between two sendings of repeated questions.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A native client of the cluster that the command line names.
-pub(super) fn client(matches: &ArgMatches) -> Result<Client, Failure> {
-    let addresses: Vec<_> = client_addresses(matches)?.into_values().collect();
-    Client::connect_with(&addresses, Options::default(), connection::access())
-        .map_err(Failure::unreachable)
-}
-
-fn client_addresses(matches: &ArgMatches) -> Result<BTreeMap<NodeId, String>, Failure> {
-    let view = Master::read(matches).view()?;
-    Ok(view.nodes.into_iter().map(|node| (node.node, node.client_address)).collect())
-}
+const CHECK_ADDRESSES: &str =
+    "the client addresses in `sunstar ctl nodes` must lead to those nodes from this machine";
 
 /// One connection to each core that is needed.
 #[derive(Default)]
 pub(super) struct Links {
-    /// Once it is known, nodes of other clusters refuse the connection.
-    cluster: ClusterId,
     addresses: BTreeMap<NodeId, String>,
     /// The nodes at whose addresses another cluster answered the last attempt to connect.
     strangers: BTreeSet<NodeId>,
@@ -65,22 +54,39 @@ pub(super) struct Links {
     informant: usize,
     /// The number of the last request. None is used twice, and 0 is that of notices.
     request: u64,
+    /// The user and TLS, and the cluster that every connection must reach.
     access: Access,
     /// The thread that repeats questions. It ends when the sender is dropped.
     repeater: Option<(Sender<()>, JoinHandle<()>)>,
 }
 
 impl Links {
-    pub(super) fn new(matches: &ArgMatches) -> Result<Self, Failure> {
-        let (addresses, access) = (client_addresses(matches)?, connection::access().clone());
+    /// The links to the cluster that the command line names.
+    pub(super) fn new(master: &Master) -> Result<Self, Failure> {
+        let addresses =
+            master.view()?.nodes.into_iter().map(|it| (it.node, it.client_address)).collect();
+        let access = connection::access().clone().with_cluster(master.cluster()?);
         Ok(Self { addresses, access, ..Self::default() })
     }
 
     /// The links of a node to its own cluster. What the process was started with may have been reloaded since.
     pub(super) fn of_node(source: &Source) -> Self {
-        let mut access = Access::default();
+        let mut access = Access::default().with_cluster(source.cluster);
         (access.credentials, access.tls) = (Some(source.credentials.clone()), source.tls.clone());
         Self { addresses: source.nodes.iter().cloned().collect(), access, ..Self::default() }
+    }
+
+    /// A native client of the same cluster.
+    pub(super) fn client(&self) -> Result<Client, Failure> {
+        let addresses: Vec<_> = self.addresses.values().collect();
+        Client::connect_with(&addresses, Options::default(), &self.access).map_err(|error| {
+            match error {
+                ConnectError::Refused(_) => {
+                    Failure::unreachable(format!("{error}; {CHECK_ADDRESSES}"))
+                }
+                _ => Failure::unreachable(error),
+            }
+        })
     }
 
     /// Asks another node for the next map: this one may be cut off from the others.
@@ -95,7 +101,6 @@ impl Links {
             let node = nodes[self.informant % nodes.len()];
             match self.link(Replica { node, group: GroupId(1) }).and_then(Link::map) {
                 Ok(map) => {
-                    self.cluster = map.cluster;
                     let nodes = map.nodes.iter().map(|it| (it.node, it.client_address.clone()));
                     self.addresses = nodes.collect();
                     return Ok(map);
@@ -150,11 +155,10 @@ impl Links {
         if questions.is_empty() {
             return;
         }
-        let (cluster, addresses, access) =
-            (self.cluster, self.addresses.clone(), self.access.clone());
+        let (addresses, access) = (self.addresses.clone(), self.access.clone());
         let (questions, (stop, stopped)) = (questions.to_vec(), mpsc::channel());
         let work = move || {
-            let mut links = Self { cluster, addresses, access, ..Self::default() };
+            let mut links = Self { addresses, access, ..Self::default() };
             links.send_until(&questions, Duration::from_micros(limit.0), &stopped);
         };
         // Without the thread, the attempt at a cut fails at worst.
@@ -210,13 +214,16 @@ impl Links {
         }
         let address = self.addresses.get(&node).ok_or(ErrorKind::AddrNotAvailable)?;
         self.strangers.remove(&node);
-        let (link, hello) = Link::open(address, &self.access, self.cluster, group)?;
+        let (link, hello) = Link::open(address, &self.access, group)?;
+        // A node that is starting may not know its cluster yet, and refuses everybody.
+        if hello.cluster != ClusterId(0) && !self.access.cluster.accepts(hello.cluster) {
+            self.strangers.insert(node);
+            let (found, meant) = (hello.cluster.0, self.access.cluster.0);
+            return Err(io::Error::other(format!(
+                "another cluster answers: {found:016x}, not {meant:016x}; {CHECK_ADDRESSES}"
+            )));
+        }
         if let Some(refusal) = hello.refusal {
-            if ![ClusterId(0), self.cluster].contains(&hello.cluster)
-                && self.cluster != ClusterId(0)
-            {
-                self.strangers.insert(node);
-            }
             return Err(io::Error::other(refusal));
         }
         self.cores.insert(node, hello.smp.max(1));
@@ -249,13 +256,12 @@ impl Link {
     fn open(
         address: &str,
         access: &Access,
-        cluster: ClusterId,
         group: GroupId,
     ) -> io::Result<(Self, ClientHelloReply)> {
         let stream = ports::connect(address, access, TIMEOUT)?;
         let credentials = access.credentials.as_ref().map(Credentials::parts);
         let mut link = Self { stream, unsent: Vec::new(), awaited: BTreeSet::new() };
-        ClientHello { protocol: PROTOCOL_VERSION, cluster, group }
+        ClientHello { protocol: PROTOCOL_VERSION, cluster: access.cluster, group }
             .encode_with(credentials, &mut link.unsent);
         link.flush()?;
         let hello = link.receive(ClientHelloReply::parse)?;

@@ -21,10 +21,11 @@ use sunstar_remote::version;
 
 use super::capacity::Limits;
 use super::dry_run::{self, DryRun};
+use super::links::Links;
 use super::progress::wall;
 use super::reading::Unpacked;
 use super::summary::{Summary, describe};
-use super::{arguments, capacity, choosing, links, roster};
+use super::{arguments, capacity, choosing, roster};
 
 /// Holds the backup's ID while a restore is unfinished. It tells a partly restored cluster from one in use.
 const MARKER: &[u8] = b"sunstar:restoring";
@@ -42,10 +43,10 @@ const LIFETIME_MAX: Micros = Micros::from_secs(100 * 365 * 24 * 3_600);
 
 pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     let store = arguments::store(matches, arguments::location(matches))?;
-    let replaces = matches.get_flag("replace");
+    let (master, replaces) = (Master::read(matches), matches.get_flag("replace"));
     // Reading the backup may take long, so the cluster is looked at before and after.
     let version = {
-        let mut target = Target::survey(matches)?;
+        let mut target = Target::survey(&master)?;
         if !replaces {
             target.check_unused(None)?;
         }
@@ -61,7 +62,6 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
         slot_bytes.push(dry_run.load(content, &export, cut.dates.of(content.slot()))?.bytes);
         Ok(())
     })?;
-    let master = Master::read(matches);
     let limits = Limits::read(matches, &master, backup.roster.as_ref())?;
     let lasting = if limits.evicts() && limits.spares_lasting_keys() {
         lasting_bytes(&mut backup, version)?
@@ -69,7 +69,7 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
         Vec::new()
     };
     let may_evict = capacity::check(&master, &slot_bytes, &lasting, &limits)?;
-    let mut target = Target { may_evict, ..Target::survey(matches)? };
+    let mut target = Target { may_evict, ..Target::survey(&master)? };
     if !replaces {
         target.check_unused(Some(&id))?;
     }
@@ -78,7 +78,7 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
         backup.for_each_slot("restoring", |content| target.load(content, &cut, Some(&id)))?;
     target.settle(0)?;
     let evicted = if may_evict || Limits::read(matches, &master, None)?.evicts() {
-        Target::survey(matches)?.count_evicted(&mut backup, &hashes, &id)?
+        Target::survey(&master)?.count_evicted(&mut backup, &hashes, &id)?
     } else {
         0
     };
@@ -91,7 +91,7 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     target.client.delete(MARKER).map_err(unfinished)?;
     let mut json = totals.json(&cut);
     json["warning"] = backup.warning.into();
-    let (users, settings) = roster::restore(matches, backup.roster)?;
+    let (users, settings) = roster::restore(matches, &master, backup.roster)?;
     (json["users"], json["settings"]) = (users.into(), settings.into());
     json["evicted_keys"] = evicted.into();
     let loss = (evicted > 0)
@@ -154,8 +154,8 @@ struct Load {
 }
 
 impl Target {
-    fn survey(matches: &ArgMatches) -> Result<Self, Failure> {
-        let (mut client, call) = (links::client(matches)?, call_of(["SLOTHASH"]));
+    fn survey(master: &Master) -> Result<Self, Failure> {
+        let (mut client, call) = (Links::new(master)?.client()?, call_of(["SLOTHASH"]));
         let mut pauses = Pauses::within(UPGRADE_TIME);
         loop {
             let submit = |slot| client.submit(Command::CallSlot { slot, call: &call, reads: true });

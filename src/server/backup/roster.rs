@@ -15,10 +15,11 @@ use super::progress::note;
 /// Returns how many users and settings were restored.
 pub(super) fn restore(
     matches: &ArgMatches,
+    master: &Master,
     roster: Option<Roster>,
 ) -> Result<(usize, usize), Failure> {
     let Some(roster) = roster.filter(|_| !matches.get_flag("keys-only")) else { return Ok((0, 0)) };
-    let (master, replaces) = (Master::read(matches), matches.get_flag("replace-users"));
+    let replaces = matches.get_flag("replace-users");
     let failed = |why: Unanswered| {
         Failure::failed(format!(
             "the keys are restored, but not all users and settings: {}; repeat with --replace --replace-users",

@@ -44,8 +44,8 @@ pub(super) struct Job {
 
 /// `sunstar ctl backup`.
 pub(super) fn take(matches: &ArgMatches) -> Result<Summary, Failure> {
-    let (location, links, master) =
-        (arguments::location(matches), Links::new(matches)?, Master::read(matches));
+    let (location, master) = (arguments::location(matches), Master::read(matches));
+    let links = Links::new(&master)?;
     let roster = master.roster().unwrap_or_else(|why| {
         note(&format!("warning: the backup holds no users and settings: {}", why.text()));
         Roster::default()

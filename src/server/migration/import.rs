@@ -16,15 +16,15 @@ use super::{files, live};
 /// # Errors
 /// Why the command has failed, with its exit code.
 pub fn import(matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    let options = Options::from_arg_matches(matches).map_err(Failure::usage)?;
-    let url = options.url();
+    let mut options = Options::from_arg_matches(matches).map_err(Failure::usage)?;
+    let url = options.url().cloned();
     if url.is_some() && options.sources.len() > 1 {
         return Err(Failure::usage(
             "give either files or one URL; for a Redis Cluster, any one node",
         ));
     }
     let mut report = Report::new(&options)?;
-    let checked = if options.dry_run { Ok(()) } else { client_port::check(&options.target) };
+    let checked = if options.dry_run { Ok(()) } else { find_target(&mut options) };
     let outcome = checked.and_then(|()| match url {
         Some(url) => live::import(&url.to_string_lossy(), &options, &mut report),
         None => files::import(&options, &mut report),
@@ -33,6 +33,12 @@ pub fn import(matches: &ArgMatches) -> Result<ExitCode, Failure> {
     let outcome = outcome.map_err(|failure| with_leftovers(failure, &options, &report));
     report.print(&options, outcome.as_ref().err());
     outcome.map(|()| ExitCode::SUCCESS)
+}
+
+fn find_target(options: &mut Options) -> Result<(), Failure> {
+    client_port::check(&options.target)?;
+    options.cluster = client_port::cluster(&options.target)?;
+    Ok(())
 }
 
 /// Every remedy ends in another attempt. Adds what that needs because of what this one leaves behind.

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Command};
+use sunstar_base::ClusterId;
 use sunstar_base::limits::DATABASES;
 use sunstar_base::scope::database_of;
 use sunstar_cli as cli;
@@ -37,6 +38,9 @@ pub(super) struct Options {
         required_unless_present = "dry_run"
     )]
     pub(super) target: Vec<String>,
+    /// The cluster that has answered at `target`. All connections of the import must reach it.
+    #[arg(skip)]
+    pub(super) cluster: ClusterId,
     /// Count what would be imported and skipped, and write nothing
     #[arg(long)]
     pub(super) dry_run: bool,

@@ -83,9 +83,8 @@ const TRIALS_MAX: usize = 256;
 
 impl Target {
     pub(super) fn connect(options: &Options) -> Result<Self, Failure> {
-        let connect = || {
-            Client::connect_with(&options.target, client::Options::default(), connection::access())
-        };
+        let access = connection::access().clone().with_cluster(options.cluster);
+        let connect = || Client::connect_with(&options.target, client::Options::default(), &access);
         let client = (!options.dry_run).then(connect).transpose().map_err(Failure::unreachable)?;
         Ok(Self {
             client,

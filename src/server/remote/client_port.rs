@@ -1,11 +1,13 @@
 //! The check of `--target` before a command that would otherwise wait long at a wrong port.
 
+use sunstar_base::ClusterId;
 use sunstar_cli::failure::Failure;
 use sunstar_client::Options;
 use sunstar_client::blocking::{Client, ConnectError};
 use sunstar_load_engine::{Protocol, ports};
 
 use super::connection::access;
+use super::identity;
 
 const REMEDY: &str = "--target takes a node's --client-addr (port 7400 by default)";
 
@@ -22,6 +24,23 @@ pub fn check(addresses: &[String]) -> Result<(), Failure> {
     check_kind(addresses)?;
     eprintln!("waiting for {} to answer; {REMEDY}", addresses.join(", "));
     Ok(())
+}
+
+/// The cluster that answers at the addresses of `--target`. A command with several clients gives it to each.
+///
+/// # Errors
+/// If different clusters answer, or none.
+pub fn cluster(addresses: &[String]) -> Result<ClusterId, Failure> {
+    let identify = |address: &str| {
+        let options = Options { operation_timeout: ports::DOUBT_AFTER, ..Options::default() };
+        Some(Client::connect_with(&[address], options, access()).ok()?.cluster())
+    };
+    match identity::common(addresses, identify) {
+        Ok(ClusterId(0)) => Client::connect_with(addresses, Options::default(), access())
+            .map(|client| client.cluster())
+            .map_err(Failure::unreachable),
+        found => found.map_err(|cause| Failure::failed(format!("{cause}; check --target"))),
+    }
 }
 
 /// Checks addresses at which no node has answered.

@@ -16,7 +16,8 @@ use hyper::client::conn::http1;
 use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST};
 use hyper::http::request::Builder;
 use hyper::rt::ReadBufCursor;
-use sunstar_admin::GroupRefusal;
+use sunstar_admin::{CLUSTER_HEADER, GroupRefusal, cluster_in};
+use sunstar_base::ClusterId;
 use sunstar_client::Credentials;
 use sunstar_tls::{Stream, explain};
 
@@ -51,7 +52,7 @@ impl Response {
 /// # Errors
 /// If nobody answers in time, or not with HTTP.
 pub fn get(address: &str, path: &str, timeout: Duration) -> io::Result<Response> {
-    exchange(connect(address, timeout)?, address, Request::get(path), "")
+    send(ClusterId(0), address, path, None, timeout)
 }
 
 /// Gives `address` a `body` of JSON for `path`; otherwise as `get`.
@@ -59,16 +60,41 @@ pub fn get(address: &str, path: &str, timeout: Duration) -> io::Result<Response>
 /// # Errors
 /// If nobody answers in time, or not with HTTP.
 pub fn post(address: &str, path: &str, body: &str, timeout: Duration) -> io::Result<Response> {
-    let request = Request::post(path).header(CONTENT_TYPE, "application/json");
-    exchange(connect(address, timeout)?, address, request, body)
+    send(ClusterId(0), address, path, Some(body), timeout)
 }
+
+/// A POST of `body`, or a GET without one, that a node of another cluster than `cluster` refuses.
+pub(crate) fn send(
+    cluster: ClusterId,
+    address: &str,
+    path: &str,
+    body: Option<&str>,
+    timeout: Duration,
+) -> io::Result<Response> {
+    let mut request = match body {
+        Some(_) => Request::post(path).header(CONTENT_TYPE, "application/json"),
+        None => Request::get(path),
+    };
+    if cluster != ClusterId(0) {
+        request = request.header(CLUSTER_HEADER, format!("{:016x}", cluster.0));
+    }
+    Ok(exchange(connect(address, timeout)?, address, request, body.unwrap_or_default())?.0)
+}
+
+/// A GET that also returns the node's cluster.
+pub(crate) fn probe(address: &str, path: &str, timeout: Duration) -> io::Result<Labelled> {
+    exchange(connect(address, timeout)?, address, Request::get(path), "")
+}
+
+/// A response and the cluster that it names. Nodes name none while they start, or before release 0.1.5.
+type Labelled = (Response, Option<ClusterId>);
 
 fn exchange(
     stream: Box<dyn Stream>,
     address: &str,
     request: Builder,
     body: &str,
-) -> io::Result<Response> {
+) -> io::Result<Labelled> {
     let mut request = request.header(HOST, address).header(CONNECTION, "close");
     if let Some((user, password)) = access().credentials.as_ref().map(Credentials::parts) {
         let login = BASE64_STANDARD.encode([user, password].join(&b':'));
@@ -99,7 +125,7 @@ fn in_words(error: &(dyn Error + 'static)) -> io::Error {
 fn converse(
     stream: Box<dyn Stream>,
     request: Request<String>,
-) -> Result<Response, Box<dyn Error + Send + Sync>> {
+) -> Result<Labelled, Box<dyn Error + Send + Sync>> {
     let (mut sender, connection) =
         finish(http1::handshake(Blocking { stream, has_sent: false }), || {})?;
     let mut connection = Some(connection);
@@ -110,7 +136,8 @@ fn converse(
     };
     let (head, body) = finish(sender.send_request(request), &mut advance)?.into_parts();
     let body = finish(Limited::new(body, RESPONSE_MAX).collect(), advance)?;
-    Ok(Response { code: head.status.as_u16(), body: body.to_bytes().into() })
+    let response = Response { code: head.status.as_u16(), body: body.to_bytes().into() };
+    Ok((response, cluster_in(&head.headers)))
 }
 
 /// Calls `advance` until `future` is ready. This does not spin, because `advance` blocks while it waits for the node.
@@ -189,7 +216,7 @@ pub fn parse_response(bytes: &[u8]) -> Option<(u16, Vec<u8>)> {
         }
     }
     let node = Box::new(Node(Cursor::new(bytes.to_vec())));
-    converse(node, Request::default()).ok().map(|it| (it.code, it.body))
+    converse(node, Request::default()).ok().map(|(it, _)| (it.code, it.body))
 }
 
 /// A status of many cores and groups is a few hundred kilobytes.

@@ -1,6 +1,6 @@
 //! Asking the shard master, through any node that answers.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::time::Duration;
 
@@ -8,15 +8,15 @@ use clap::{Arg, ArgMatches, Command};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use sunstar_admin::{
-    GroupMembers, GroupOperation, GroupReason, PlacementOperation, PlacementView, Replacement,
-    Roster, UserOperation,
+    GroupMembers, GroupOperation, GroupReason, GroupRefusal, PlacementOperation, PlacementView,
+    Replacement, Roster, UserOperation,
 };
 use sunstar_base::collections::ColdSort;
-use sunstar_base::{GroupId, Incarnation, NodeId};
+use sunstar_base::{ClusterId, GroupId, Incarnation, NodeId};
 use sunstar_cli::{self as cli, output};
 
-use super::asking::{Pauses, Unanswered, answer_of, ask};
-use super::{http, status};
+use super::asking::{Pauses, Unanswered, answer_of};
+use super::{http, identity, status};
 
 /// How long one answer may take.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(12);
@@ -52,13 +52,35 @@ pub struct Master {
     /// Those that were silent, the latest last. They are asked after the others, or a command of many questions would
     /// wait for the same node before each one.
     silent: RefCell<Vec<String>>,
+    /// The cluster that has answered first, or zero. Nodes of any other count as silent from then on.
+    cluster: Cell<ClusterId>,
+    /// Whether all addresses were looked at, and have not named two clusters.
+    is_unambiguous: Cell<bool>,
 }
 
 impl Master {
     /// The nodes that were named.
     pub fn read(matches: &ArgMatches) -> Self {
         let addresses = matches.get_many::<String>("admin-addr").into_iter().flatten();
-        Self { addresses: addresses.cloned().collect(), silent: RefCell::default() }
+        Self::new(addresses.cloned().collect())
+    }
+
+    fn new(addresses: Vec<String>) -> Self {
+        let (silent, cluster, is_unambiguous) = Default::default();
+        Self { addresses, silent, cluster, is_unambiguous }
+    }
+
+    /// The cluster that was named, for connections to its other ports.
+    ///
+    /// # Errors
+    /// If nobody answers, or different clusters do.
+    pub fn cluster(&self) -> Result<ClusterId, Unanswered> {
+        self.check_unambiguous()?;
+        if self.cluster.get() == ClusterId(0) {
+            let unnamed = || Unanswered::Silent("the node's status names no cluster".to_owned());
+            self.cluster.set(identity::in_status(&self.get("/status")?).ok_or_else(unnamed)?);
+        }
+        Ok(self.cluster.get())
     }
 
     /// The addresses, in the order in which to try them.
@@ -75,12 +97,18 @@ impl Master {
     /// If nobody answers, or it is refused.
     pub fn ask(&self, operation: &PlacementOperation) -> Result<PlacementView, Unanswered> {
         let body = serde_json::to_string(operation).expect("an operation is plain data");
+        if !operation.is_question() {
+            self.check_unambiguous()?;
+        }
         let mut pauses = Pauses::within(ELECTION_TIME);
         loop {
             // What became of a question that was not answered does not matter.
             let asks_only = operation.is_question();
             let passes_on = |it: &Unanswered| it.may_pass() || asks_only && it.is_silence();
-            match self.any(|address| ask(address, "/placement", &body, ANSWER_TIMEOUT), passes_on) {
+            match self.any(
+                |address| self.send(address, "/placement", Some(&body), ANSWER_TIMEOUT),
+                passes_on,
+            ) {
                 Err(unanswered) if unanswered.may_pass() && pauses.take_one() => {}
                 answer => return answer,
             }
@@ -106,10 +134,7 @@ impl Master {
     /// # Errors
     /// If nobody answers, or it is refused.
     pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Unanswered> {
-        self.any(
-            |address| answer_of(address, http::get(address, path, ANSWER_TIMEOUT)),
-            Unanswered::may_pass,
-        )
+        self.any(|address| self.send(address, path, None, ANSWER_TIMEOUT), Unanswered::may_pass)
     }
 
     /// The users and settings.
@@ -147,7 +172,13 @@ impl Master {
     ) -> Result<GroupMembers, Unanswered> {
         let body = serde_json::to_string(operation).expect("an operation is plain data");
         let path = format!("/group/{group}");
-        self.any(|address| ask(address, &path, &body, ANSWER_TIMEOUT), Unanswered::may_pass)
+        if !matches!(operation, GroupOperation::Members {}) {
+            self.check_unambiguous()?;
+        }
+        self.any(
+            |address| self.send(address, &path, Some(&body), ANSWER_TIMEOUT),
+            Unanswered::may_pass,
+        )
     }
 
     /// Takes a node's replacement a step further. Whoever answers does, but the node itself; to be asked twice
@@ -166,8 +197,9 @@ impl Master {
             None => "{}".to_owned(),
         };
         let path = format!("/member/{node}");
+        self.check_unambiguous()?;
         self.any(
-            |address| ask(address, &path, &body, timeout),
+            |address| self.send(address, &path, Some(&body), timeout),
             |it| it.may_pass() || it.is_silence() || it.is(GroupReason::UnknownNode),
         )
     }
@@ -177,12 +209,10 @@ impl Master {
     /// # Errors
     /// If nobody answers, or it is refused.
     pub fn users(&self, operation: Option<&UserOperation>) -> Result<Value, Unanswered> {
-        let question = |address: &str| match operation {
-            Some(operation) => {
-                ask(address, "/users", &serde_json::json!(operation).to_string(), ANSWER_TIMEOUT)
-            }
-            None => answer_of(address, http::get(address, "/users", ANSWER_TIMEOUT)),
-        };
+        let Some(operation) = operation else { return self.get("/users") };
+        self.check_unambiguous()?;
+        let body = serde_json::json!(operation).to_string();
+        let question = |address: &str| self.send(address, "/users", Some(&body), ANSWER_TIMEOUT);
         self.any(question, Unanswered::may_pass)
     }
 
@@ -215,7 +245,7 @@ impl Master {
             answer => Some(answer),
         };
         for address in self.candidates() {
-            match standing(address) {
+            match self.standing(address) {
                 Ok(true) if let Some(answer) = ask(address) => return answer,
                 Ok(true) => {}
                 Ok(false) => unready.push(address),
@@ -232,13 +262,54 @@ impl Master {
         let nobody = || Unanswered::Silent(format!("no node answers: {}", silent.join("; ")));
         Err(last.unwrap_or_else(nobody))
     }
-}
 
-/// Whether a node says to be ready; an error if it says nothing.
-fn standing(address: &str) -> io::Result<bool> {
-    match http::get(address, "/readyz", HELLO_TIME) {
-        Ok(response) => Ok(response.code == 200),
-        Err(_) => http::get(address, "/livez", HELLO_TIME).map(|_| false),
+    fn send<T: DeserializeOwned>(
+        &self,
+        address: &str,
+        path: &str,
+        body: Option<&str>,
+        timeout: Duration,
+    ) -> Result<T, Unanswered> {
+        answer_of(address, http::send(self.cluster.get(), address, path, body, timeout))
+    }
+
+    /// Whether a node says to be ready; an error if it says nothing, or belongs to another cluster.
+    fn standing(&self, address: &str) -> io::Result<bool> {
+        let (is_ready, named) = match http::probe(address, "/readyz", HELLO_TIME) {
+            Ok((response, named)) => (response.code == 200, named),
+            Err(_) => (false, http::probe(address, "/livez", HELLO_TIME)?.1),
+        };
+        self.stay_with(named.unwrap_or_default()).map_err(io::Error::other)?;
+        Ok(is_ready)
+    }
+
+    /// Keeps the first cluster that is `found`, and fails for any other. Zero is a node that names none.
+    fn stay_with(&self, found: ClusterId) -> Result<(), String> {
+        match self.cluster.get() {
+            _ if found == ClusterId(0) => {}
+            meant if meant.accepts(found) => self.cluster.set(found),
+            meant => {
+                return Err(format!(
+                    "another cluster answers: {:016x}, not {:016x}",
+                    found.0, meant.0
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses addresses of different clusters. A change must not go to whichever of them is listed first.
+    fn check_unambiguous(&self) -> Result<(), Unanswered> {
+        if self.addresses.len() < 2 || self.is_unambiguous.get() {
+            return Ok(());
+        }
+        let found = identity::common(&self.addresses, identity::at_admin_port);
+        found.and_then(|it| self.stay_with(it)).map_err(|message| {
+            let remedy = "name only one cluster's nodes in --admin-addr".to_owned();
+            Unanswered::Refused(GroupRefusal { reason: GroupReason::Refused, message, remedy })
+        })?;
+        self.is_unambiguous.set(true);
+        Ok(())
     }
 }
 
@@ -271,7 +342,6 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     use super::*;
-    use sunstar_admin::GroupRefusal;
 
     /// Gives every request `answer` until a connection says nothing. Returns how many requests there were.
     fn serve(listener: &TcpListener, answer: &str) -> usize {
@@ -291,7 +361,7 @@ mod tests {
     fn a_silent_node_is_not_asked_again_while_another_answers() {
         let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let addresses = listeners.iter().map(|it| it.local_addr().unwrap().to_string()).collect();
-        let master = Master { addresses, silent: RefCell::default() };
+        let master = Master::new(addresses);
         let (asked, requests) = std::thread::scope(|scope| {
             let silent = scope.spawn(|| serve(&listeners[0], ""));
             scope.spawn(|| serve(&listeners[1], "HTTP/1.1 200 OK\r\n\r\n"));
@@ -301,6 +371,21 @@ mod tests {
         });
         assert!(asked.iter().all(|it| it.as_ref() == Some(&master.addresses[1])), "{asked:?}");
         assert_eq!(requests, 2, "/readyz and /livez, once");
+    }
+
+    #[test]
+    fn a_question_does_not_go_on_to_another_cluster() {
+        let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let master =
+            Master::new(listeners.iter().map(|it| it.local_addr().unwrap().to_string()).collect());
+        let asked = std::thread::scope(|scope| {
+            scope.spawn(|| serve(&listeners[0], "HTTP/1.1 503 No\r\nSunstar-Cluster: c1\r\n\r\n"));
+            scope.spawn(|| serve(&listeners[1], "HTTP/1.1 200 OK\r\nSunstar-Cluster: c2\r\n\r\n"));
+            let asked = master.any(|it| Ok(it.to_owned()), |_| false).ok();
+            master.addresses.iter().for_each(|address| drop(TcpStream::connect(address)));
+            asked
+        });
+        assert_eq!(asked.as_ref(), Some(&master.addresses[0]), "although it is not ready");
     }
 
     #[test]

@@ -22,6 +22,40 @@ fn back_up(cluster: &Cluster, name: &str) -> String {
 }
 
 #[test]
+fn no_command_reaches_a_cluster_that_it_does_not_name() {
+    let (other, mut named) = (testbed().start(ONE), testbed().prepare(ONE));
+    let stranger = other.all()[0].config();
+    named.introduce_as(|config| (config.peer, stranger.client));
+    named.start_all();
+    let empty = back_up(&other, "empty");
+    connect(&other).put(b"key", b"value").unwrap();
+    let (copy, own) = (format!("{empty}-copy"), named.all()[0].config());
+    for words in [&["restore", &empty, "--replace"][..], &["backup", &copy]] {
+        let (code, refusal) = named.ctl().json(words);
+        assert!(code != 0 && refusal.to_string().contains("another cluster answers"), "{refusal}");
+    }
+    let admins = format!("--admin-addr={},{}", stranger.admin, own.admin);
+    for (line, cause) in [
+        (format!("export out.rdb --admin-addr={}", own.admin), "another cluster answers"),
+        (format!("ctl restore empty --replace {admins}"), "different clusters"),
+        (format!("ctl join {admins}"), "different clusters"),
+        (
+            format!("import in.rdb --flush --target={},{}", stranger.client, own.client),
+            "different clusters",
+        ),
+    ] {
+        let said = testbed()
+            .command()
+            .current_dir(other.directory())
+            .args(line.split(' '))
+            .output()
+            .unwrap();
+        assert!(!said.status.success() && format!("{said:?}").contains(cause), "{line}: {said:?}");
+    }
+    assert!(connect(&other).get(b"key").unwrap().value.is_some());
+}
+
+#[test]
 fn an_older_cluster_takes_a_backup_whole_or_keeps_its_keys() {
     let source = testbed().start(ONE);
     let [third, fourth] = ["--cluster-version-max=3", "--cluster-version-max=4"]
