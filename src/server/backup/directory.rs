@@ -1,5 +1,5 @@
-//! Adds a part to a directory: whole or not at all, and never over another. `object_store` does that with a hard link,
-//! which SMB shares, exFAT and mounted buckets do not have.
+//! The parts in a directory. `object_store` is unfit for two jobs here: it adds a file by a hard link, which SMB shares,
+//! exFAT and mounted buckets do not have, and it leaves a file out of a listing if it cannot get its size.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write};
@@ -8,7 +8,7 @@ use std::path::Path;
 
 use tempfile::{Builder, PathPersistError, TempPath};
 
-/// Leaves a file that exists as it is. Either way the name is durable afterwards.
+/// Adds a file whole or not at all, and leaves one that exists as it is. Either way the name is durable afterwards.
 pub(super) fn add(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     add_with(directory, name, bytes, |staged, path| staged.persist_noclobber(path))
 }
@@ -35,16 +35,37 @@ fn add_with(
     sync(directory)
 }
 
-/// Removes the files whose names are parts', also half-written ones, and the directory if that empties it.
-pub(super) fn remove(directory: &Path, is_part: impl Fn(&str) -> bool) -> io::Result<()> {
-    let entries = match fs::read_dir(directory) {
-        Err(error) if is_absent(&error) => return Ok(()),
-        entries => entries?,
-    };
-    let mut names = entries.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
-    names.retain(|name| name.to_str().and_then(|it| it.split('#').next()).is_some_and(&is_part));
+/// The names in a directory, in order.
+pub(super) fn names(directory: &Path) -> io::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        names.extend(entry?.file_name().into_string());
+    }
     names.sort_unstable();
-    names.iter().rev().try_for_each(|name| fs::remove_file(directory.join(name)))?;
+    Ok(names)
+}
+
+/// The size of a file that was listed; `None` only if the directory has ceased to list it.
+pub(super) fn size(directory: &Path, name: &str) -> io::Result<Option<u64>> {
+    match fs::metadata(directory.join(name)) {
+        Ok(found) => Ok(Some(found.len())),
+        Err(error)
+            if is_absent(&error)
+                && !unless_absent(names(directory))?.iter().any(|it| it == name) =>
+        {
+            Ok(None)
+        }
+        Err(error) => Err(io::Error::other(format!("{name}: {error}"))),
+    }
+}
+
+/// Turns the error of a file or directory that does not exist into an empty result.
+pub(super) fn unless_absent<T: Default>(result: io::Result<T>) -> io::Result<T> {
+    result.or_else(|error| if is_absent(&error) { Ok(T::default()) } else { Err(error) })
+}
+
+/// Removes a directory, unless it holds something.
+pub(super) fn remove_if_empty(directory: &Path) -> io::Result<()> {
     fs::remove_dir(directory).or_else(|error| {
         if error.kind() == ErrorKind::DirectoryNotEmpty { Ok(()) } else { Err(error) }
     })

@@ -21,13 +21,33 @@ const GRACE: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub(super) struct StoreError {
     pub(super) cause: String,
-    /// Whether the same request may succeed later.
-    pub(super) is_transient: bool,
+    pub(super) kind: ErrorKind,
+}
+
+/// What a failed request says of the store, or of the part that it has asked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ErrorKind {
+    /// The store has failed, and the request is worth repeating.
+    Transient,
+    /// The store has failed or refused, and the request is not repeated. The part may be sound.
+    Permanent,
+    /// The store says that it has no such part.
+    Missing,
+    /// The file cannot be a part.
+    Damaged,
 }
 
 impl StoreError {
     pub(super) const fn permanent(cause: String) -> Self {
-        Self { cause, is_transient: false }
+        Self::new(cause, false)
+    }
+
+    pub(super) const fn new(cause: String, is_transient: bool) -> Self {
+        Self { cause, kind: if is_transient { ErrorKind::Transient } else { ErrorKind::Permanent } }
+    }
+
+    pub(super) fn is_transient(&self) -> bool {
+        self.kind == ErrorKind::Transient
     }
 }
 
@@ -55,7 +75,7 @@ impl Retries {
         loop {
             let request = Arc::clone(&request);
             let error = match self.attempt(action, begun, move || request()) {
-                Some(Err(error)) if error.is_transient && begun.elapsed() < self.timeout => error,
+                Some(Err(error)) if error.is_transient() && begun.elapsed() < self.timeout => error,
                 Some(done) => return done,
                 None => return Err(last.unwrap_or_else(|| silence(action, begun))),
             };
@@ -106,7 +126,7 @@ impl Retries {
 fn silence(action: &str, begun: Instant) -> StoreError {
     let seconds = begun.elapsed().as_secs();
     let cause = format!("cannot {action}: the store has not done it within {seconds} s");
-    StoreError { cause, is_transient: true }
+    StoreError::new(cause, true)
 }
 
 /// Whether the status of an HTTP answer asks to come again; `None` if there was no answer. `object_store` has the

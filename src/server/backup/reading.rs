@@ -10,7 +10,7 @@ use sunstar_base::{SLOT_COUNT, WallTime};
 use sunstar_cli::failure::Failure;
 use sunstar_kv::SlotContent;
 
-use super::outage::StoreError;
+use super::outage::{ErrorKind, StoreError};
 use super::progress::{Ticker, date, note, size};
 use super::spool::{BUCKETS, Spool};
 use super::store::{LATER, Store};
@@ -48,9 +48,14 @@ pub(super) enum Soundness {
 /// Reads every part, and checks the checksums, the order and the hashes of the slots. Fails if the store does.
 pub(super) fn check(store: &Store) -> Result<Soundness, Failure> {
     let (mut chain, mut time) = (Chain::default(), None);
-    for (bytes, number) in parts_of(store, store.list()?.parts) {
+    let listing = store.list()?;
+    // A part counts as missing only if the listing lacks one too.
+    let is_damage = |kind| {
+        kind == ErrorKind::Damaged || kind == ErrorKind::Missing && listing.present < listing.parts
+    };
+    for (bytes, number) in parts_of(store, listing.parts) {
         let bytes = match bytes {
-            Err(error) if error.is_transient => return Err(outage(&error)),
+            Err(error) if !is_damage(error.kind) => return Err(outage(&error)),
             Err(error) => return Ok(Soundness::Unsound(error.cause)),
             Ok(bytes) => bytes,
         };
@@ -92,12 +97,9 @@ fn read_parts(
     let mut remedy = "no cut before it is complete, so use another backup".to_owned();
     for (bytes, number) in parts_of(store, count) {
         let refuse = |cause| Failure::failed(format!("{cause}; {remedy}"));
-        let bytes =
-            bytes.map_err(
-                |error| {
-                    if error.is_transient { outage(&error) } else { refuse(error.cause) }
-                },
-            )?;
+        let bytes = bytes.map_err(|error| {
+            if error.is_transient() { outage(&error) } else { refuse(error.cause) }
+        })?;
         let damaged = |damage| refuse(damage_in(store, number, &damage));
         total += bytes.len() as u64;
         let bytes = unpack(bytes).map_err(damaged)?;

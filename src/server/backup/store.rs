@@ -10,7 +10,7 @@ use std::thread;
 
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutPayload};
+use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutPayload};
 use sunstar_backup::{PART_BYTES_MAX, part_name, part_number};
 use sunstar_cli::failure::Failure;
 use sunstar_placement::{RunName, has_ignored_suffix};
@@ -18,7 +18,7 @@ use tokio::runtime::{Builder, Runtime};
 use url::Url;
 
 use super::directory;
-use super::outage::{Retries, StoreError, is_busy};
+use super::outage::{ErrorKind, Retries, StoreError, is_busy};
 
 /// The remedy for an outage.
 pub(super) const LATER: &str = "run the command again when the store is back";
@@ -26,13 +26,24 @@ pub(super) const LATER: &str = "run the command again when the store is back";
 type Located = (Box<dyn ObjectStore>, Path);
 
 /// What lies directly in a location.
+#[derive(Default)]
 pub(super) struct Listing {
     /// One more than the highest part number; 0 if there is no backup.
     pub(super) parts: u64,
+    /// How many parts there are. If that is less than `parts`, some are missing.
+    pub(super) present: u64,
     /// The size of all parts together.
     pub(super) bytes: u64,
     /// The backups of a schedule to this location.
     pub(super) runs: Vec<RunName>,
+}
+
+impl Listing {
+    fn add_part(&mut self, number: u64, bytes: u64) {
+        self.parts = self.parts.max(number.saturating_add(1));
+        self.present += 1;
+        self.bytes = self.bytes.saturating_add(bytes);
+    }
 }
 
 /// The parts of one backup.
@@ -67,34 +78,36 @@ impl Store {
             Some(Ok(found)) if !found.is_dir() => Ok(None),
             _ => Self::existing(location, retries).map(Some),
         };
-        let empty = Listing { parts: 0, bytes: 0, runs: Vec::new() };
-        Self::in_time(location, retries, open)?.map_or(Ok(empty), |it| it.list())
+        Self::in_time(location, retries, open)?.map_or(Ok(Listing::default()), |it| it.list())
     }
 
     /// Deletes a backup's parts and nothing else, the last first: what is left after an interruption is an earlier backup.
+    /// Each part has its own time limit, since a backup may have thousands.
     pub(super) fn delete(location: &str, retries: &Retries) -> Result<(), Failure> {
-        let (name, own) = (location.to_owned(), retries.clone());
-        let attempt = move || {
-            let deleted = match directory_of(&name) {
-                Some(path) => directory::remove(&path, |it| part_number(it).is_some())
-                    .map_err(|it| it.to_string()),
-                None => Self::existing(&name, own.clone())
-                    .map_err(|it| it.text)
-                    .and_then(|it| it.delete_objects()),
-            };
-            deleted.map_err(|cause| StoreError::permanent(format!("cannot delete {name}: {cause}")))
+        let Some(path) = directory_of(location) else {
+            return Self::open(location, retries)?.delete_objects();
         };
-        retries
-            .run(&format!("delete {location}"), attempt)
-            .map_err(|error| Failure::failed(error.cause))
+        for name in delete_step(path.clone(), retries, directory::names)?.iter().rev() {
+            // The name of a half-written part goes on with `#`.
+            if name.split('#').next().and_then(part_number).is_some() {
+                delete_step(path.join(name), retries, |file| std::fs::remove_file(file))?;
+            }
+        }
+        delete_step(path, retries, directory::remove_if_empty)
     }
 
-    fn delete_objects(&self) -> Result<(), String> {
-        for number in (0..self.list().map_err(|it| it.text)?.parts).rev() {
-            match self.runtime.block_on(self.objects.delete(&self.path(number))) {
-                Ok(()) | Err(object_store::Error::NotFound { .. }) => {}
-                Err(error) => return Err(error.to_string()),
-            }
+    fn delete_objects(&self) -> Result<(), Failure> {
+        for number in (0..self.list()?.parts).rev() {
+            let deleted = self.request(&format!("delete {}", self.name(number)), move |store| {
+                match store.runtime.block_on(store.objects.delete(&store.path(number))) {
+                    Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+                    Err(error) => Err(StoreError::permanent(format!(
+                        "cannot delete {}: {error}",
+                        store.name(number)
+                    ))),
+                }
+            });
+            deleted.map_err(|error| Failure::failed(error.cause))?;
         }
         Ok(())
     }
@@ -143,31 +156,32 @@ impl Store {
     }
 
     pub(super) fn list(&self) -> Result<Listing, Failure> {
-        let listed = self.request(&format!("list {self}"), |store| {
-            let listed =
-                store.runtime.block_on(store.objects.list_with_delimiter(Some(&store.prefix)));
-            // This is a command's first request: without an answer, a wrong address is likelier than an outage.
-            listed.map_err(|error| StoreError {
-                cause: format!("cannot list {store}: {error}"),
-                is_transient: is_busy(&error) == Some(true),
-            })
+        let listed = self.request(&format!("list {self}"), |store| match &store.directory {
+            Some(path) => list_directory(path)
+                .map_err(|error| StoreError::permanent(format!("cannot list {store}: {error}"))),
+            None => store.list_objects(),
         });
-        let listed = listed.map_err(|StoreError { cause, is_transient }| {
+        listed.map_err(|error| {
             let remedy =
-                if is_transient { LATER } else { "check the location and the credentials" };
-            Failure::failed(format!("{cause}; {remedy}"))
-        })?;
-        let part = |it: &ObjectMeta| Some((part_number(it.location.filename()?)?, it.size));
-        let parts = listed.objects.iter().filter_map(part);
-        Ok(Listing {
-            parts: parts.clone().map(|it| it.0.saturating_add(1)).max().unwrap_or(0),
-            bytes: parts.map(|it| it.1).sum(),
-            runs: listed
-                .common_prefixes
-                .iter()
-                .filter_map(|it| RunName::of(it.filename()?))
-                .collect(),
+                if error.is_transient() { LATER } else { "check the location and the credentials" };
+            Failure::failed(format!("{}; {remedy}", error.cause))
         })
+    }
+
+    fn list_objects(&self) -> Result<Listing, StoreError> {
+        let listed = self.runtime.block_on(self.objects.list_with_delimiter(Some(&self.prefix)));
+        // This is a command's first request: without an answer, a wrong address is likelier than an outage.
+        let listed = listed.map_err(|error| {
+            StoreError::new(format!("cannot list {self}: {error}"), is_busy(&error) == Some(true))
+        })?;
+        let runs = listed.common_prefixes.iter().filter_map(|it| RunName::of(it.filename()?));
+        let mut listing = Listing { runs: runs.collect(), ..Listing::default() };
+        for object in &listed.objects {
+            if let Some(number) = object.location.filename().and_then(part_number) {
+                listing.add_part(number, object.size);
+            }
+        }
+        Ok(listing)
     }
 
     /// Reads several parts at once, which hides an object store's latency.
@@ -223,15 +237,13 @@ impl Store {
                 .and_then(|()| directory::add(directory, &part_name(number), bytes))
                 .and_then(|()| check_continues(directory, number));
             let is_transient = self.is_established;
-            return added.map_err(|error| StoreError { cause: cause(&error), is_transient });
+            return added.map_err(|error| StoreError::new(cause(&error), is_transient));
         }
         let path = self.path(number);
         let put = self.objects.put_opts(&path, payload.clone(), PutMode::Create.into());
         match self.runtime.block_on(put) {
             Ok(_) | Err(object_store::Error::AlreadyExists { .. }) => Ok(()),
-            Err(error) => {
-                Err(StoreError { cause: cause(&error), is_transient: self.is_transient(&error) })
-            }
+            Err(error) => Err(StoreError::new(cause(&error), self.is_transient(&error))),
         }
     }
 
@@ -253,20 +265,19 @@ impl Store {
     /// `is_added`: it was just added. If it is missing then, S3 has refused it because an earlier attempt was in flight.
     fn get(&self, number: u64, is_added: bool) -> Result<Vec<u8>, StoreError> {
         let name = self.name(number);
-        let failed = |error| StoreError {
-            is_transient: self.is_transient(&error)
-                || is_added
-                    && self.directory.is_none()
-                    && matches!(error, object_store::Error::NotFound { .. }),
-            cause: match error {
-                object_store::Error::NotFound { .. } => format!("{name} is missing"),
-                error => format!("cannot read {name}: {error}"),
-            },
+        let failed = |error| {
+            let is_transient = self.is_transient(&error);
+            if !matches!(error, object_store::Error::NotFound { .. }) {
+                return StoreError::new(format!("cannot read {name}: {error}"), is_transient);
+            }
+            let may_come = is_transient || is_added && self.directory.is_none();
+            let kind = if may_come { ErrorKind::Transient } else { ErrorKind::Missing };
+            StoreError { cause: format!("{name} is missing"), kind }
         };
         let object = self.runtime.block_on(self.objects.get(&self.path(number))).map_err(failed)?;
         if object.meta.size > PART_BYTES_MAX {
             let cause = format!("{name} is damaged: it is larger than any part");
-            return Err(StoreError::permanent(cause));
+            return Err(StoreError { cause, kind: ErrorKind::Damaged });
         }
         self.runtime.block_on(object.bytes()).map(Vec::from).map_err(failed)
     }
@@ -280,6 +291,31 @@ impl Display for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.location)
     }
+}
+
+fn list_directory(path: &std::path::Path) -> io::Result<Listing> {
+    let mut listing = Listing::default();
+    for name in directory::names(path)? {
+        listing.runs.extend(RunName::of(&name));
+        if let Some(number) = part_number(&name)
+            && let Some(bytes) = directory::size(path, &name)?
+        {
+            listing.add_part(number, bytes);
+        }
+    }
+    Ok(listing)
+}
+
+/// One step of a deletion in a directory, within the time limit. What does not exist needs none.
+fn delete_step<T: Default + Send + 'static>(
+    path: PathBuf,
+    retries: &Retries,
+    step: fn(&std::path::Path) -> io::Result<T>,
+) -> Result<T, Failure> {
+    let action = format!("delete {}", path.display());
+    let done = retries.run(&action, move || Ok(directory::unless_absent(step(&path))));
+    done.map_err(|error| Failure::failed(error.cause))?
+        .map_err(|error| Failure::failed(format!("cannot {action}: {error}")))
 }
 
 /// Fails unless the first part and the one before `number` are there. A share that is unmounted leaves an empty directory,
@@ -340,7 +376,7 @@ mod tests {
         let objects = Arc::new(object_store::memory::InMemory::new());
         let store = Store { objects, directory: None, ..opened };
         assert_eq!(
-            [true, false].map(|it| store.get(0, it).unwrap_err().is_transient),
+            [true, false].map(|it| store.get(0, it).unwrap_err().is_transient()),
             [true, false]
         );
         let answer = |code| {
@@ -348,6 +384,36 @@ mod tests {
             store.is_transient(&object_store::Error::Generic { store: "S3", source })
         };
         assert!(answer("RequestTimeout") && !answer("InvalidArgument"));
+    }
+
+    #[test]
+    fn a_part_whose_size_cannot_be_had_is_not_taken_for_absent() {
+        // The first link leads to itself, and the second nowhere.
+        for target in [part_name(1), "nowhere".to_owned()] {
+            let directory = tempfile::tempdir().unwrap();
+            let store =
+                Store::open(directory.path().to_str().unwrap(), &Retries::within(Duration::MAX))
+                    .unwrap();
+            store.put(0, b"first".into()).unwrap();
+            std::os::unix::fs::symlink(target, directory.path().join(part_name(1))).unwrap();
+            assert!(store.list().is_err_and(|it| it.text.contains(&part_name(1))));
+        }
+    }
+
+    #[test]
+    fn a_deletion_may_take_longer_than_one_request() {
+        use object_store::throttle::{ThrottleConfig, ThrottledStore};
+        let config = ThrottleConfig {
+            wait_delete_per_call: Duration::from_millis(100),
+            ..Default::default()
+        };
+        let objects = Arc::new(ThrottledStore::new(object_store::memory::InMemory::new(), config));
+        let opened = Store::open(".", &Retries::within(Duration::ZERO)).unwrap();
+        let store = Store { objects, directory: None, ..opened };
+        // Together these take longer than the three seconds that a request always gets.
+        (0..35).for_each(|number| store.put(number, b"part".into()).unwrap());
+        store.delete_objects().unwrap();
+        assert_eq!(store.list().unwrap().parts, 0);
     }
 
     #[test]
@@ -360,7 +426,7 @@ mod tests {
         store.is_established = true;
         fs::rename(&mounted, &away).unwrap();
         fs::create_dir(&mounted).unwrap();
-        assert!(store.add(1, &"second".into()).unwrap_err().is_transient);
+        assert!(store.add(1, &"second".into()).unwrap_err().is_transient());
         fs::remove_dir(&mounted).expect("nothing was written there");
         fs::rename(&away, &mounted).unwrap();
         store.put(1, b"second".into()).unwrap();
