@@ -27,6 +27,7 @@ mod spooling;
 mod store;
 mod summary;
 mod taking;
+mod variables;
 
 use std::process::ExitCode;
 

@@ -17,8 +17,8 @@ use sunstar_placement::{RunName, has_ignored_suffix};
 use tokio::runtime::{Builder, Runtime};
 use url::Url;
 
-use super::directory;
 use super::outage::{ErrorKind, Retries, StoreError, is_busy};
+use super::{directory, variables};
 
 /// The remedy for an outage.
 pub(super) const LATER: &str = "run the command again when the store is back";
@@ -355,10 +355,7 @@ fn locate(location: &str) -> Result<Located, Box<dyn Error>> {
     };
     // It fails only if a provider is installed already.
     let _ = Arc::unwrap_or_clone(sunstar_tls::provider()).install_default();
-    let variables = std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-        .filter(|(name, _)| name.starts_with(prefix));
-    Ok(object_store::parse_url_opts(&url, variables)?)
+    Ok(object_store::parse_url_opts(&url, variables::read(prefix)?)?)
 }
 
 #[cfg(test)]

@@ -1,0 +1,82 @@
+//! The environment variables that configure an object store. `object_store` takes any value, and panics at the first
+//! request that it cannot build from them.
+
+use std::collections::BTreeMap;
+
+use url::Url;
+
+/// Variables that hold the URL of the store.
+const ENDPOINTS: [&str; 6] = [
+    "AWS_ENDPOINT",
+    "AWS_ENDPOINT_URL",
+    "AWS_ENDPOINT_URL_S3",
+    "AZURE_ENDPOINT",
+    "AZURE_STORAGE_ENDPOINT",
+    "GOOGLE_BASE_URL",
+];
+
+/// Variables whose values become part of a header or a host name.
+const WORDS: [&str; 5] = [
+    "AWS_ACCESS_KEY_ID",
+    "AWS_DEFAULT_REGION",
+    "AWS_REGION",
+    "AWS_SESSION_TOKEN",
+    "AZURE_STORAGE_ACCOUNT_NAME",
+];
+
+/// The variables whose names begin with `prefix`. An error shows no value, which may be a secret.
+pub(super) fn read(prefix: &str) -> Result<Vec<(String, String)>, String> {
+    let variables: Vec<_> = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+        .filter(|(name, _)| name.starts_with(prefix))
+        .collect();
+    check(variables.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect())?;
+    Ok(variables)
+}
+
+fn check(mut variables: BTreeMap<&str, &str>) -> Result<(), String> {
+    // This variable overrides the other two.
+    if variables.contains_key("AWS_ENDPOINT_URL_S3") {
+        variables.retain(|name, _| !["AWS_ENDPOINT", "AWS_ENDPOINT_URL"].contains(name));
+    }
+    for (name, value) in variables {
+        let is_endpoint = ENDPOINTS.contains(&name);
+        if (is_endpoint || WORDS.contains(&name)) && !value.bytes().all(|it| it.is_ascii_graphic())
+        {
+            return Err(format!(
+                "{name} has a space, a line end or another stray character; remove it"
+            ));
+        }
+        let is_http = |url: Url| ["http", "https"].contains(&url.scheme()) && value.contains("://");
+        if is_endpoint && !Url::parse(value).is_ok_and(is_http) {
+            return Err(format!(
+                "{name} is not a URL; write http://HOST:PORT or https://HOST:PORT"
+            ));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_that_make_no_request_are_refused() {
+        let is_taken = |name, value| check([(name, value)].into()).is_ok();
+        for value in
+            ["127.0.0.1:9", "store:9", "", "http://", "http:/a", "http://a:x", "http://a\n"]
+        {
+            assert!(!is_taken("AWS_ENDPOINT", value), "{value}");
+        }
+        assert!(!is_taken("AWS_ACCESS_KEY_ID", "key\n"));
+        assert!(
+            is_taken("AWS_ENDPOINT", "HTTPS://[::1]:9/a")
+                && is_taken("GOOGLE_SERVICE_ACCOUNT_KEY", "{\n}")
+        );
+        assert_eq!(
+            check([("AWS_ENDPOINT", ""), ("AWS_ENDPOINT_URL_S3", "http://a")].into()),
+            Ok(())
+        );
+    }
+}
