@@ -37,6 +37,9 @@ use crate::load::{self, access::AccessFlags};
 
 /// Runs what the command line asks for.
 pub fn main() -> ExitCode {
+    if let Some(code) = backup::maybe_run_worker() {
+        return code;
+    }
     let all = command_line::read();
     let file = config::sources::file_of(&all);
     let (name, matches) = all.subcommand().expect("a command is required");

@@ -8,19 +8,22 @@ use sunstar_base::{ClusterId, NodeId, WallTime};
 use sunstar_client::Credentials;
 use sunstar_tls::ClientTls;
 
+/// Opens the stores for one round of chores.
+pub type Archiver = fn() -> Box<dyn Stores>;
+
 /// The operations on backups that a node's schedule needs. They block, and their errors give cause and remedy.
-#[derive(Clone, Copy, Debug)]
-pub struct Archiver {
+#[expect(clippy::missing_errors_doc, reason = "each fails if the cluster or the store does")]
+pub trait Stores {
     /// Names the location of a new backup below a root.
-    pub name: fn(&str) -> Result<String, String>,
+    fn name(&mut self, root: &str) -> Result<String, String>;
     /// Takes a backup to a location.
-    pub take: fn(Source, &str) -> Result<Taken, String>,
-    /// Reads the backup at a location back whole.
-    pub verify: fn(&str) -> Result<(), String>,
+    fn take(&mut self, source: Source, location: &str) -> Result<Taken, String>;
+    /// Reads the backup at a location back whole. Returns why it is no sound backup of `cluster`, if it is none.
+    fn verify(&mut self, cluster: ClusterId, location: &str) -> Result<Option<String>, String>;
     /// The bytes of the parts at a location; 0 if there are none.
-    pub size: fn(&str) -> Result<u64, String>,
+    fn size(&mut self, location: &str) -> Result<u64, String>;
     /// Deletes the backup at a location, if there is one.
-    pub delete: fn(&str) -> Result<(), String>,
+    fn delete(&mut self, location: &str) -> Result<(), String>;
 }
 
 /// The moment of a backup's cut, and its bytes.

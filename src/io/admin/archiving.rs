@@ -10,7 +10,7 @@ use sunstar_placement::{
 };
 use sunstar_reactor::{AdminOutcome, GroupReason, PlacementOperation, PlacementView};
 
-use super::archiver::Archiver;
+use super::archiver::{Archiver, Source, Stores};
 use super::query::{Inbox, Query, post};
 use super::threads;
 
@@ -36,7 +36,7 @@ pub struct Archiving {
 
 struct Worker {
     node: NodeId,
-    archiver: Archiver,
+    stores: Box<dyn Stores>,
     inbox: Inbox,
 }
 
@@ -47,11 +47,12 @@ impl Archiving {
     /// If the system refuses a thread.
     pub fn start(node: NodeId, archiver: Option<Archiver>, inbox: Inbox) -> io::Result<Self> {
         let ((chores, given), (done, results)) = (flume::bounded(1), flume::bounded(1));
-        let mut worker = archiver.map(|archiver| Worker { node, archiver, inbox });
         threads::spawn("backups", move || {
             for chores in given {
-                let result = match &mut worker {
-                    Some(worker) => worker.work(&chores),
+                let result = match archiver {
+                    Some(open) => {
+                        Worker { node, stores: open(), inbox: inbox.clone() }.work(&chores)
+                    }
                     None => Err("this node takes no backups".to_owned().into()),
                 };
                 _ = done.send(result.inspect_err(|it| {
@@ -105,6 +106,10 @@ impl Worker {
         })
     }
 
+    fn source(&self) -> Result<Source, &'static str> {
+        post(&self.inbox, Query::Source).recv_timeout(ANSWER_TIME).or(Err("core 0 does not answer"))
+    }
+
     /// Reads or changes the shard master's list of backups. Returns nothing if the change leaves the list as it is. A
     /// change may be sent twice, which does no harm.
     #[expect(
@@ -146,26 +151,26 @@ impl Archive for Worker {
     }
 
     fn name(&mut self, root: &str) -> Result<String, String> {
-        (self.archiver.name)(root)
+        self.stores.name(root)
     }
 
     fn take(&mut self, location: &str) -> Result<(u64, u64), String> {
-        let source = post(&self.inbox, Query::Source).recv_timeout(ANSWER_TIME);
-        let (cut, bytes) =
-            (self.archiver.take)(source.or(Err("core 0 does not answer"))?, location)?;
+        let source = self.source()?;
+        let (cut, bytes) = self.stores.take(source, location)?;
         Ok((cut.0 / 1_000, bytes))
     }
 
     fn verify(&mut self, location: &str) -> Result<(), String> {
-        (self.archiver.verify)(location)
+        let cluster = self.source()?.cluster;
+        self.stores.verify(cluster, location)?.map_or(Ok(()), Err)
     }
 
     fn size(&mut self, location: &str) -> Result<u64, String> {
-        (self.archiver.size)(location)
+        self.stores.size(location)
     }
 
     fn delete(&mut self, location: &str) -> Result<(), String> {
-        (self.archiver.delete)(location)
+        self.stores.delete(location)
     }
 
     fn log(&mut self, location: &str, event: &str) {

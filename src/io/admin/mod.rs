@@ -30,7 +30,7 @@ mod timeout;
 mod transport;
 
 pub use access::UserOperation;
-pub use archiver::{Archiver, Roster, Source};
+pub use archiver::{Archiver, Roster, Source, Stores};
 pub use archiving::Archiving;
 pub use identity::{CLUSTER_HEADER, cluster_in};
 pub use pages::Names;

@@ -53,10 +53,10 @@ pub(super) fn read(matches: &ArgMatches, store: &Store) -> Result<(Unpacked, Ori
         };
         let why = match reading::check(&run)? {
             Soundness::Unsound(why) => why,
-            Soundness::Sound(time) if latest.is_some_and(|it| it < time) => {
+            Soundness::Sound { time, .. } if latest.is_some_and(|it| it < time) => {
                 format!("its cut is of {}", date(time))
             }
-            Soundness::Sound(_) => return Err(failure),
+            Soundness::Sound { .. } => return Err(failure),
         };
         note(&format!("warning: passing over {location}: {why}"));
         passed_over.push((location, why));

@@ -40,7 +40,7 @@ pub use self::exporting::{export, export_command, export_for_sync};
 pub use self::progress::wall;
 use self::progress::{date, size};
 use self::reading::Unpacked;
-pub use self::scheduled::ARCHIVER;
+pub use self::scheduled::{ARCHIVER, maybe_run_worker};
 use self::summary::{Summary, describe, report};
 
 /// `sunstar ctl backup`.

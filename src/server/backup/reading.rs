@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use sunstar_admin::Roster;
 use sunstar_backup::{Chain, Cut, Damage, Identity, Part, unpack};
-use sunstar_base::{SLOT_COUNT, WallTime};
+use sunstar_base::{ClusterId, SLOT_COUNT, WallTime};
 use sunstar_cli::failure::Failure;
 use sunstar_kv::SlotContent;
 
@@ -39,8 +39,8 @@ pub(super) fn read_chain(store: &Store) -> Result<Option<Chain>, Failure> {
 
 /// What reading a backup back whole has shown.
 pub(super) enum Soundness {
-    /// With the time of its last cut.
-    Sound(WallTime),
+    /// With the time of its last cut, and the cluster that it is of.
+    Sound { time: WallTime, cluster: ClusterId },
     /// With the reason.
     Unsound(String),
 }
@@ -70,7 +70,10 @@ pub(super) fn check(store: &Store) -> Result<Soundness, Failure> {
             Err(damage) => return Ok(Soundness::Unsound(damage_in(store, number, &damage))),
         }
     }
-    Ok(time.map_or_else(|| Soundness::Unsound("it is unfinished".to_owned()), Soundness::Sound))
+    Ok(match time {
+        None => Soundness::Unsound("it is unfinished".to_owned()),
+        Some(time) => Soundness::Sound { time, cluster: chain.identity().cluster },
+    })
 }
 
 /// The first `count` parts, with their numbers.

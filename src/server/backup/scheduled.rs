@@ -1,51 +1,87 @@
 //! What a node does for the schedule of backups.
+//!
+//! ```text
+//! cluster ──links──▶ the node's thread ──messages──▶ a child process (`worker`) ──▶ directory or object store
+//! ```
+//!
+//! The libraries of object stores can panic, a share can hang, and a store returns any bytes. None of that may end a
+//! node, so a child process does everything that involves the store. The node only fetches the cut, as it does for `SYNC`.
+//! The child therefore needs neither the nodes' key nor a certificate.
 
-use std::time::Duration;
+mod child;
+mod messages;
+mod worker;
 
-use sunstar_admin::{Archiver, Source};
-use sunstar_base::WallTime;
-use sunstar_placement::RunName;
+use serde::de::DeserializeOwned;
+use sunstar_admin::{Archiver, Source, Stores};
+use sunstar_base::{ClusterId, WallTime};
 
+use self::child::Child;
+use self::messages::{Operation, TIMEOUT};
+pub use self::worker::maybe_run_worker;
 use super::links::Links;
-use super::outage::Retries;
-use super::progress::{date, wall};
-use super::reading::{self, Soundness};
-use super::store::Store;
-use super::taking::{Job, take_by};
+use super::taking::{Job, Sink, take_into};
 
-/// As the defaults of `sunstar ctl backup`.
+/// The default rate of `sunstar ctl backup`.
 const RATE: u64 = 32 << 20;
-const TIMEOUT: Duration = Duration::from_mins(1);
 
-/// The functions with which a node takes, verifies and deletes scheduled backups.
-pub const ARCHIVER: Archiver = Archiver { name, take, verify, size, delete };
+/// How a node takes, verifies and deletes scheduled backups.
+pub const ARCHIVER: Archiver = || Box::new(ChildStores { child: None });
 
-fn name(root: &str) -> Result<String, String> {
-    let listing =
-        Store::look_at(root, &Retries::within(TIMEOUT)).map_err(|failure| failure.text)?;
-    Ok(RunName::after(&listing.runs, &date(wall()), fastrand::u32(..)).below(root))
+/// The stores, as a child process reaches them.
+struct ChildStores {
+    /// Started by the first call, and again by the call after one that it did not survive.
+    child: Option<Child>,
 }
 
-fn take(source: Source, location: &str) -> Result<(WallTime, u64), String> {
-    let (links, roster) = (Links::of_node(&source), source.roster);
-    let job = Job { rate: RATE, timeout: TIMEOUT, roster, follower: None };
-    let (cut, bytes) = take_by(links, location, job).map_err(|failure| failure.text)?;
-    Ok((cut.time, bytes))
+/// A new backup that the child writes.
+struct Upload<'a> {
+    stores: &'a mut ChildStores,
+    location: &'a str,
 }
 
-fn verify(location: &str) -> Result<(), String> {
-    let store = Store::open(location, &Retries::within(TIMEOUT));
-    match store.and_then(|it| reading::check(&it)).map_err(|failure| failure.text)? {
-        Soundness::Sound(_) => Ok(()),
-        Soundness::Unsound(why) => Err(format!("{location} cannot be read back: {why}")),
+impl ChildStores {
+    fn call<T: DeserializeOwned>(
+        &mut self,
+        operation: Operation,
+        location: &str,
+        part: &[u8],
+    ) -> Result<T, String> {
+        let mut child = self.child.take().map_or_else(Child::start, Ok)?;
+        let result = child.call(operation, location, part)?;
+        self.child = Some(child);
+        serde_json::from_value(result?).map_err(|error| error.to_string())
     }
 }
 
-fn size(location: &str) -> Result<u64, String> {
-    let listing = Store::look_at(location, &Retries::within(TIMEOUT));
-    listing.map(|it| it.bytes).map_err(|failure| failure.text)
+impl Stores for ChildStores {
+    fn name(&mut self, root: &str) -> Result<String, String> {
+        self.call(Operation::Name, root, &[])
+    }
+
+    fn take(&mut self, source: Source, location: &str) -> Result<(WallTime, u64), String> {
+        let (links, roster) = (Links::of_node(&source), source.roster);
+        let job = Job { rate: RATE, timeout: TIMEOUT, roster, follower: None };
+        let (cut, bytes) = take_into(links, Upload { stores: self, location }, job)
+            .map_err(|failure| failure.text)?;
+        Ok((cut.time, bytes))
+    }
+
+    fn verify(&mut self, cluster: ClusterId, location: &str) -> Result<Option<String>, String> {
+        self.call(Operation::Verify(cluster), location, &[])
+    }
+
+    fn size(&mut self, location: &str) -> Result<u64, String> {
+        self.call(Operation::Size, location, &[])
+    }
+
+    fn delete(&mut self, location: &str) -> Result<(), String> {
+        self.call(Operation::Delete, location, &[])
+    }
 }
 
-fn delete(location: &str) -> Result<(), String> {
-    Store::delete(location, &Retries::within(TIMEOUT)).map_err(|failure| failure.text)
+impl Sink for Upload<'_> {
+    fn write(&mut self, number: u64, part: Vec<u8>, packs: bool) -> Result<u64, String> {
+        self.stores.call(Operation::Write { number, packs }, self.location, &part)
+    }
 }

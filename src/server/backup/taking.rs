@@ -89,19 +89,10 @@ fn check_location(location: &str, timeout: Duration) -> Result<(), Failure> {
 }
 
 /// Returns the last cut, and the bytes written.
-pub(super) fn take_by(links: Links, location: &str, job: Job) -> Result<(Cut, u64), Failure> {
+fn take_by(links: Links, location: &str, job: Job) -> Result<(Cut, u64), Failure> {
     let retries = Retries::within(job.timeout);
-    let mut run = Run {
-        store: Store::create(location, &retries)?,
-        links,
-        rate: job.rate,
-        packs: job.roster.settings.is_some(),
-        roster: Roster::default(),
-        written: 0,
-        progressed: now(),
-        ticker: Ticker::new(),
-        is_stopped: retries.is_stopped,
-    };
+    let store = Store::create(location, &retries)?;
+    let mut run = Run { is_stopped: retries.is_stopped, ..Run::new(store, links, &job) };
     let mut backup = run.open()?;
     run.set_roster(&mut backup, job.roster);
     let cut = if let Some(mut follower) = job.follower {
@@ -116,9 +107,39 @@ pub(super) fn take_by(links: Links, location: &str, job: Job) -> Result<(Cut, u6
     Ok((cut, run.written))
 }
 
-/// One run of the command.
-struct Run {
-    store: Store,
+/// Takes a new backup of one cut, which nobody will continue. Returns the cut, and the bytes written.
+pub(super) fn take_into(
+    mut links: Links,
+    sink: impl Sink,
+    job: Job,
+) -> Result<(Cut, u64), Failure> {
+    let cluster = links.map().map_err(Failure::unreachable)?.cluster;
+    let (mut run, identity) =
+        (Run::new(sink, links, &job), Identity { backup: fastrand::u64(..), cluster });
+    let mut backup = Backup::create(&mut run, identity).map_err(Failure::failed)?;
+    run.set_roster(&mut backup, job.roster);
+    let cut = run.add_cut(&mut backup, job.timeout);
+    backup.finish(&mut run);
+    Ok((cut?, run.written))
+}
+
+/// Where the parts of a backup go.
+pub(super) trait Sink {
+    /// Stores a new part durably, compressed if `packs`. Returns the bytes stored.
+    fn write(&mut self, number: u64, part: Vec<u8>, packs: bool) -> Result<u64, String>;
+}
+
+impl Sink for Store {
+    fn write(&mut self, number: u64, part: Vec<u8>, packs: bool) -> Result<u64, String> {
+        let file = if packs { pack(&part) } else { part };
+        let bytes = file.len() as u64;
+        self.put(number, file).map(|()| bytes).map_err(|error| error.cause)
+    }
+}
+
+/// One run of the command, or of a schedule.
+struct Run<S> {
+    store: S,
     links: Links,
     /// Bytes per second; 0 is no limit.
     rate: u64,
@@ -133,7 +154,7 @@ struct Run {
     is_stopped: Arc<AtomicBool>,
 }
 
-impl Run {
+impl Run<Store> {
     fn open(&mut self) -> Result<Backup, Failure> {
         let cluster = self.links.map().map_err(Failure::unreachable)?.cluster;
         let Some(chain) = reading::read_chain(&self.store)? else {
@@ -149,13 +170,6 @@ impl Run {
         }
         note(&format!("continuing the backup in {store}"));
         Ok(Backup::resume(chain))
-    }
-
-    fn set_roster(&mut self, backup: &mut Backup, roster: Roster) {
-        if roster.settings.is_some() && roster != self.roster {
-            backup.set_roster(&serde_json::to_vec(&roster).expect("plain data"));
-            (self.packs, self.roster) = (true, roster);
-        }
     }
 
     /// Adds cuts until a signal comes. The replicas keep their images, for a restart to continue from.
@@ -181,6 +195,29 @@ impl Run {
             }
         }
     }
+}
+
+impl<S: Sink> Run<S> {
+    fn new(store: S, links: Links, job: &Job) -> Self {
+        Self {
+            store,
+            links,
+            rate: job.rate,
+            packs: job.roster.settings.is_some(),
+            roster: Roster::default(),
+            written: 0,
+            progressed: now(),
+            ticker: Ticker::new(),
+            is_stopped: Arc::default(),
+        }
+    }
+
+    fn set_roster(&mut self, backup: &mut Backup, roster: Roster) {
+        if roster.settings.is_some() && roster != self.roster {
+            backup.set_roster(&serde_json::to_vec(&roster).expect("plain data"));
+            (self.packs, self.roster) = (true, roster);
+        }
+    }
 
     /// Tries until `timeout` has passed without progress.
     fn add_cut(&mut self, backup: &mut Backup, timeout: Duration) -> Result<Cut, Failure> {
@@ -202,7 +239,7 @@ impl Run {
     }
 }
 
-impl Host for Run {
+impl<S: Sink> Host for Run<S> {
     fn now(&self) -> WallTime {
         wall()
     }
@@ -226,10 +263,9 @@ impl Host for Run {
     }
 
     fn store(&mut self, number: u64, bytes: Vec<u8>) -> Result<(), BackupError> {
-        let bytes = if self.packs { pack(&bytes) } else { bytes };
-        self.written += bytes.len() as u64;
         // The part is sealed, so no later attempt at a cut could make up for it.
-        self.store.put(number, bytes).map_err(|error| BackupError::Fatal(error.cause))
+        self.written += self.store.write(number, bytes, self.packs).map_err(BackupError::Fatal)?;
+        Ok(())
     }
 
     fn progress(&mut self, progress: Progress) -> Result<(), BackupError> {

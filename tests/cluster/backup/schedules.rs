@@ -1,6 +1,7 @@
 //! Schedules with real nodes and directories. `src/placement/catalogue` tests their rules under faults.
 
 use std::fs;
+use std::net::TcpListener;
 use std::path::Path;
 
 use serde_json::Value;
@@ -104,4 +105,57 @@ fn the_newest_sound_backup_of_a_schedule_is_found_without_its_cluster() {
     fs::remove_dir_all(&runs[0]).unwrap();
     assert_refused(&target, &["restore", root, "--replace"], "has no sound backup");
     assert!(connect(&target).get(b"key").unwrap().value.is_some());
+}
+
+/// Starts a node whose S3 is at `endpoint`, and sets a schedule to it.
+fn start_with_bucket(cluster: &mut Cluster, endpoint: &str) {
+    let variables = [
+        ("AWS_ENDPOINT", endpoint),
+        ("AWS_ACCESS_KEY_ID", "test"),
+        ("AWS_SECRET_ACCESS_KEY", "test"),
+        ("AWS_REGION", "us-east-1"),
+        ("AWS_ALLOW_HTTP", "true"),
+    ];
+    cluster
+        .node(0)
+        .config_mut()
+        .environment
+        .extend(variables.map(|(name, value)| (name.into(), value.into())));
+    cluster.start_all();
+    schedule(cluster, "s3://backups/night", "--every=1s");
+}
+
+fn schedule(cluster: &Cluster, root: &str, every: &str) {
+    wait_until("the cluster has a list", || cluster.ctl().json(&["backups"]).0 == 0);
+    cluster.ctl().done(&["backups", "schedule", root, every, "--keep=1"]);
+}
+
+#[test]
+fn a_panic_in_the_library_of_a_store_ends_no_node() {
+    let (store, mut cluster) = (TcpListener::bind("127.0.0.1:0").unwrap(), testbed().prepare(ONE));
+    // This is a URL, but HTTP allows no such path.
+    start_with_bucket(&mut cluster, &format!("http://{}/<path>", store.local_addr().unwrap()));
+    await_trouble(&cluster, "check the location and the store's variables");
+    assert!(cluster.node(0).is_running());
+}
+
+#[test]
+fn the_process_for_backups_has_no_settings_and_ends_with_its_node() {
+    let (silent, mut cluster) = (TcpListener::bind("127.0.0.1:0").unwrap(), testbed().prepare(ONE));
+    start_with_bucket(&mut cluster, &format!("http://{}", silent.local_addr().unwrap()));
+    silent.set_nonblocking(true).unwrap();
+    let _request = wait_for("the store is asked", || silent.accept().ok());
+    let line = format!("sunstar\0backup-worker\0{}\0", cluster.node(0).process().pid());
+    let is_child =
+        |path: &Path| fs::read_to_string(path.join("cmdline")).is_ok_and(|it| it == line);
+    let child = fs::read_dir("/proc")
+        .unwrap()
+        .flatten()
+        .map(|it| it.path())
+        .find(|it| is_child(it))
+        .unwrap();
+    let variables = fs::read(child.join("environ")).unwrap();
+    assert!(!variables.split(|&it| it == 0).any(|it| it.starts_with(b"SUNSTAR_")));
+    cluster.kill_all();
+    wait_until("the child has ended", || !is_child(&child));
 }

@@ -1,0 +1,109 @@
+//! A node's handle of its child process: starts it, calls it and ends it.
+
+use std::io::{self, ErrorKind};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::process::{self, Command, Stdio};
+use std::thread;
+use std::time::Duration;
+
+use serde_json::Value;
+use sunstar_remote::asking::Pauses;
+
+use super::messages::{COMMAND, Operation, Reply, TIMEOUT, receive, send};
+
+/// The running program, even if an upgrade has replaced or removed its file.
+const PROGRAM: &str = "/proc/self/exe";
+
+/// How long a child that has closed its socket may take to exit.
+const EXIT_TIME: Duration = Duration::from_secs(1);
+
+/// A child process, which is killed when this is dropped.
+pub(super) struct Child {
+    /// Taken only by `drop`.
+    process: Option<process::Child>,
+    /// The other end is the child's standard input.
+    socket: UnixStream,
+}
+
+impl Child {
+    pub(super) fn start() -> Result<Self, String> {
+        Self::spawn()
+            .map_err(|error| format!("cannot start {PROGRAM} as the process for backups: {error}"))
+    }
+
+    /// The outer error means that the child is lost, and the inner one that the operation has failed.
+    pub(super) fn call(
+        &mut self,
+        operation: Operation,
+        location: &str,
+        part: &[u8],
+    ) -> Result<Result<Value, String>, String> {
+        self.exchange(operation, location, part).map_err(|error| {
+            let cause = match error.kind() {
+                ErrorKind::WouldBlock => format!("it was silent for {} s", TIMEOUT.as_secs()),
+                ErrorKind::Other => error.to_string(),
+                _ => self.exit_status().unwrap_or_else(|| error.to_string()),
+            };
+            format!("the process for backups has failed at {location}: {cause}")
+        })
+    }
+
+    /// Has no `pre_exec`, which would make the standard library fork, and so stall the node while its page tables are copied.
+    fn spawn() -> io::Result<Self> {
+        let (socket, theirs) = UnixStream::pair()?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
+        socket.set_write_timeout(Some(TIMEOUT))?;
+        let mut command = Command::new(PROGRAM);
+        command.arg0("sunstar").args([COMMAND, &process::id().to_string()]);
+        // The node's settings may include its password.
+        for (name, _) in std::env::vars_os() {
+            if name.as_encoded_bytes().starts_with(b"SUNSTAR_") {
+                command.env_remove(name);
+            }
+        }
+        command.stdin(OwnedFd::from(theirs)).stdout(Stdio::null()).stderr(Stdio::null());
+        Ok(Self { process: Some(command.spawn()?), socket })
+    }
+
+    fn exchange(
+        &self,
+        operation: Operation,
+        location: &str,
+        part: &[u8],
+    ) -> io::Result<Result<Value, String>> {
+        send(&self.socket, &serde_json::to_vec(&(operation, location))?)?;
+        send(&self.socket, part)?;
+        loop {
+            match serde_json::from_slice(&receive(&self.socket)?)? {
+                Reply::Working => {}
+                Reply::Done(result) => return Ok(result),
+                Reply::Panicked(cause) => {
+                    return Err(io::Error::other(format!(
+                        "{cause}; check the location and the store's variables"
+                    )));
+                }
+            }
+        }
+    }
+
+    fn exit_status(&mut self) -> Option<String> {
+        let mut pauses = Pauses::within(EXIT_TIME);
+        loop {
+            let status = self.process.as_mut()?.try_wait().ok()?;
+            if status.is_some() || !pauses.take_one() {
+                return status.map(|it| format!("it ended with {it}"));
+            }
+        }
+    }
+}
+
+impl Drop for Child {
+    fn drop(&mut self) {
+        let Some(mut process) = self.process.take() else { return };
+        _ = process.kill();
+        // A process that hangs in a share may not end for a long time, so another thread waits for it.
+        _ = thread::Builder::new().name("backup-reaper".to_owned()).spawn(move || process.wait());
+    }
+}

@@ -1,0 +1,55 @@
+//! What a node and its child say to each other. Both run the same program, so this format has no version.
+//!
+//! A frame is a length in four bytes and that many bytes. A request is two frames: an [`Operation`] with a location in
+//! JSON, and a part or nothing. A [`Reply`] is one frame of JSON.
+
+use std::io::{self, Read, Write};
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use sunstar_backup::PART_BYTES_MAX;
+use sunstar_base::ClusterId;
+
+/// The first argument of the child's command line. The second is the node's process ID.
+pub(super) const COMMAND: &str = "backup-worker";
+
+/// How long the cluster, the store or the child may be silent: the default of `sunstar ctl backup`.
+pub(super) const TIMEOUT: Duration = Duration::from_mins(1);
+
+/// What the child is to do with a location: see [`Stores`](sunstar_admin::Stores).
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) enum Operation {
+    Name,
+    Write { number: u64, packs: bool },
+    Verify(ClusterId),
+    Size,
+    Delete,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Reply {
+    /// The child is alive, and another reply will follow.
+    Working,
+    Done(Result<Value, String>),
+    /// The child has panicked with this message, and exits.
+    Panicked(String),
+}
+
+/// Sends a frame by one write, so that the short replies of two threads do not mix.
+pub(super) fn send(mut socket: &UnixStream, bytes: &[u8]) -> io::Result<()> {
+    let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
+    socket.write_all(&[&length.to_le_bytes(), bytes].concat())
+}
+
+pub(super) fn receive(mut socket: &UnixStream) -> io::Result<Vec<u8>> {
+    let mut length = [0; 4];
+    socket.read_exact(&mut length)?;
+    let length = u32::from_le_bytes(length);
+    if u64::from(length) > PART_BYTES_MAX {
+        return Err(io::Error::other(format!("a message of {length} bytes is too long")));
+    }
+    let mut bytes = vec![0; length as usize];
+    socket.read_exact(&mut bytes).map(|()| bytes)
+}
