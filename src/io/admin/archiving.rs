@@ -160,9 +160,9 @@ impl Archive for Worker {
         Ok((cut.0 / 1_000, bytes))
     }
 
-    fn verify(&mut self, location: &str) -> Result<(), String> {
+    fn verify(&mut self, location: &str) -> Result<Option<String>, String> {
         let cluster = self.source()?.cluster;
-        self.stores.verify(cluster, location)?.map_or(Ok(()), Err)
+        self.stores.verify(cluster, location)
     }
 
     fn size(&mut self, location: &str) -> Result<u64, String> {

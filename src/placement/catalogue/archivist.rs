@@ -13,6 +13,9 @@ use super::location::{check_root, has_ignored_suffix, is_directory};
 use super::{BackupEntry, Catalogue, CatalogueChange, Schedule, Stage};
 use crate::Chores;
 
+/// After this many errors a survey looks for no older runs, since each error may have taken a timeout.
+const ERRORS_MAX: usize = 3;
+
 /// The shard master and the store, as one node reaches them. Calls block. An error says why, and the remedy.
 #[expect(clippy::missing_errors_doc, reason = "each fails if the shard master or the store does")]
 pub trait Archive {
@@ -24,8 +27,8 @@ pub trait Archive {
     fn name(&mut self, root: &str) -> Result<String, String>;
     /// Takes a backup. Returns the Unix milliseconds of its cut, and its bytes.
     fn take(&mut self, location: &str) -> Result<(u64, u64), String>;
-    /// Reads a backup back whole.
-    fn verify(&mut self, location: &str) -> Result<(), String>;
+    /// Reads a backup back whole. Returns why it is no sound backup of this cluster, if it is none. An error proves nothing.
+    fn verify(&mut self, location: &str) -> Result<Option<String>, String>;
     /// The bytes of the parts at a location; 0 if there are none.
     fn size(&mut self, location: &str) -> Result<u64, String>;
     /// Deletes the parts at a location, if there are any.
@@ -59,8 +62,10 @@ pub struct Archivist<'a> {
 /// The list, and what this node finds of it.
 struct Survey {
     catalogue: Catalogue,
-    /// The bytes at the location of each run.
+    /// The bytes at the location of each run. One that the store has failed to tell of is neither kept nor gone.
     sizes: BTreeMap<String, u64>,
+    /// Why sizes are unknown.
+    errors: Vec<String>,
 }
 
 impl<'a> Archivist<'a> {
@@ -86,26 +91,41 @@ impl<'a> Archivist<'a> {
         }
         // Also after a failure: a lower retention may make the room that was lacking.
         let pruned = self.prune(&survey, taken.as_ref().ok().and_then(Option::as_deref));
-        Ok(taken.and(pruned)?)
+        taken.and(pruned)?;
+        // An old backup that cannot be looked at is reported, but prevents no new one.
+        survey.check_complete()
     }
 
     /// Looks for every run, and corrects the list where the store contradicts it.
     fn survey(&mut self) -> Result<Survey, String> {
-        let mut survey = Survey { catalogue: self.archive.catalogue()?, sizes: BTreeMap::new() };
+        let mut survey = Survey {
+            catalogue: self.archive.catalogue()?,
+            sizes: BTreeMap::new(),
+            errors: Vec::new(),
+        };
         for entry in survey.catalogue.runs() {
-            survey.sizes.insert(entry.location.clone(), self.archive.size(&entry.location)?);
+            match self.measure(entry) {
+                Ok(size) => _ = survey.sizes.insert(entry.location.clone(), size),
+                Err(cause) => survey.errors.push(cause),
+            }
+            if survey.errors.len() >= ERRORS_MAX {
+                break;
+            }
         }
         for entry in survey.catalogue.backups.iter().filter(|it| it.node.is_some()) {
             if has_ignored_suffix(&entry.location) {
                 self.forget(entry, "shares its location with others, and is listed no longer")?;
             }
         }
-        for entry in survey.catalogue.complete_runs() {
+        for entry in survey.catalogue.complete_runs().filter(|it| survey.knows(it)) {
             match survey.size(entry) {
                 0 if self.is_gone(&survey, entry)? => {
                     self.forget(entry, "is gone from the store")?;
                 }
                 0 => {}
+                size if size < entry.bytes && survey.keeps_all() => {
+                    self.forget(entry, "has lost parts, and is listed no longer")?;
+                }
                 size if size < entry.bytes => {
                     self.archive.log(&entry.location, "has lost parts");
                     self.discard(entry, size)?;
@@ -124,6 +144,19 @@ impl<'a> Archivist<'a> {
             .backups
             .retain(|it| it.stage() == Stage::Discarded || was_so(it) == Some(it.stage()));
         Ok(survey)
+    }
+
+    /// The bytes at a run's location. One short listing does not prove that a backup has lost parts: reading it must fail
+    /// too, and another listing must agree.
+    fn measure(&mut self, entry: &BackupEntry) -> Result<u64, String> {
+        let size = self.archive.size(&entry.location)?;
+        if entry.stage() != Stage::Complete || !(1..entry.bytes).contains(&size) {
+            return Ok(size);
+        }
+        match self.archive.verify(&entry.location)? {
+            None => Ok(entry.bytes),
+            Some(_) => self.archive.size(&entry.location),
+        }
     }
 
     /// Whether a backup that was not found is gone, and not on another node's disk or on a share that is away.
@@ -150,6 +183,7 @@ impl<'a> Archivist<'a> {
             own => own,
         };
         let Some(BackupEntry { location, .. }) = missing else { return Ok(()) };
+        survey.check_complete()?;
         let cause = format!(
             "{location} is gone: mount {root} again or, if it was emptied, run `sunstar ctl backups unschedule` and set \
              the schedule anew"
@@ -183,7 +217,7 @@ impl<'a> Archivist<'a> {
     /// Takes a backup and reads it back. If the `earlier` one is gone by then, the store was exchanged meanwhile.
     fn take(&mut self, location: &str, earlier: Option<&str>) -> Result<(u64, u64), String> {
         let taken = self.archive.take(location)?;
-        self.archive.verify(location)?;
+        self.check_sound(location)?;
         self.check_still_there(earlier).map(|()| taken)
     }
 
@@ -193,14 +227,16 @@ impl<'a> Archivist<'a> {
         // Later ones that are not found are on other nodes' disks, and those nodes look after them.
         let exists = |it: &BackupEntry| {
             survey.size(it) == it.bytes
-                || it.begun_ms > successor.begun_ms && it.node != Some(self.node)
+                || it.begun_ms > successor.begun_ms
+                    && it.node != Some(self.node)
+                    && survey.knows(it)
         };
         let earlier: Vec<_> =
             survey.catalogue.runs().skip_while(|it| *it != successor).skip(1).collect();
         let mut expired = survey.catalogue.expired(exists);
         expired.retain(|it| earlier.contains(it) && self.reaches(survey, it));
         if !expired.is_empty() && fresh != Some(&successor.location) {
-            self.archive.verify(&successor.location)?;
+            self.check_sound(&successor.location)?;
         }
         for entry in expired.into_iter().rev() {
             self.check_still_there(Some(&successor.location))?;
@@ -208,7 +244,7 @@ impl<'a> Archivist<'a> {
                 self.delete(entry, Some(&successor.location))?;
             }
         }
-        if survey.catalogue.schedule.as_ref().is_some_and(Schedule::keeps_all) {
+        if survey.keeps_all() {
             for entry in survey.catalogue.complete_runs().skip(KEPT_MAX as usize) {
                 self.forget(entry, "is kept, but listed no longer")?;
             }
@@ -235,6 +271,10 @@ impl<'a> Archivist<'a> {
         self.archive.delete(&entry.location)?;
         self.check_still_there(neighbour)?;
         self.forget(entry, "is deleted")
+    }
+
+    fn check_sound(&mut self, location: &str) -> Result<(), String> {
+        self.archive.verify(location)?.map_or(Ok(()), Err)
     }
 
     fn check_still_there(&mut self, location: Option<&str>) -> Result<(), String> {
@@ -265,6 +305,21 @@ impl<'a> Archivist<'a> {
 }
 
 impl Survey {
+    fn knows(&self, entry: &BackupEntry) -> bool {
+        self.sizes.contains_key(&entry.location)
+    }
+
+    fn check_complete(&self) -> Result<(), Setback> {
+        self.errors.first().map_or(Ok(()), |cause| {
+            Err(format!("{cause}. If that backup is lost, run `sunstar ctl backups forget` on it")
+                .into())
+        })
+    }
+
+    fn keeps_all(&self) -> bool {
+        self.catalogue.schedule.as_ref().is_some_and(Schedule::keeps_all)
+    }
+
     fn size(&self, entry: &BackupEntry) -> u64 {
         self.sizes.get(&entry.location).copied().unwrap_or(0)
     }

@@ -51,6 +51,13 @@ struct World {
     /// Counts the faults that have destroyed parts.
     losses: u64,
     events: BTreeSet<String>,
+    /// Counts the calls of the store and the shard master.
+    calls: u64,
+    /// The numbers of a call that fails, and of one whose listing lacks a part; 0: none.
+    failing_call: u64,
+    short_call: u64,
+    /// The run whose size the store never tells.
+    unreadable: Option<String>,
 }
 
 /// One node, for one piece of work.
@@ -91,6 +98,10 @@ impl World {
             busy,
             losses,
             events,
+            calls: 0,
+            failing_call: 0,
+            short_call: 0,
+            unreadable: None,
         }
     }
 
@@ -195,11 +206,15 @@ impl Worker<'_> {
     fn step(&mut self) -> Result<u64, String> {
         let world = &mut *self.world;
         world.now_ms += 100;
+        world.calls += 1;
         if world.has_faults && !self.is_dead {
             world.maybe_disturb();
             self.is_dead = world.rng.u32(..200) == 0;
         }
-        if self.is_dead || world.has_faults && world.rng.u32(..100) == 0 {
+        if self.is_dead
+            || world.calls == world.failing_call
+            || world.has_faults && world.rng.u32(..100) == 0
+        {
             return Err("it fails".to_owned());
         }
         let is_local = world.storage == Storage::OwnDisks || world.unmounted.contains(&self.node);
@@ -259,19 +274,23 @@ impl Archive for Worker<'_> {
         Ok((self.world.now_ms, PARTS))
     }
 
-    fn verify(&mut self, location: &str) -> Result<(), String> {
+    fn verify(&mut self, location: &str) -> Result<Option<String>, String> {
         let disk = self.step()?;
         let run = self.run(location);
         if run.is_corrupt || run.parts_on(disk) < PARTS {
-            return Err("it is damaged".to_owned());
+            return Ok(Some("it is damaged".to_owned()));
         }
         self.verified_at = Some(self.world.losses);
-        Ok(())
+        Ok(None)
     }
 
     fn size(&mut self, location: &str) -> Result<u64, String> {
         let disk = self.step()?;
-        Ok(self.run(location).parts_on(disk))
+        if self.world.unreadable.as_deref() == Some(location) {
+            return Err("it is unreadable".to_owned());
+        }
+        let hidden = u64::from(self.world.calls == self.world.short_call);
+        Ok(self.run(location).parts_on(disk).saturating_sub(hidden))
     }
 
     fn delete(&mut self, location: &str) -> Result<(), String> {
@@ -412,4 +431,37 @@ fn entries_that_share_a_location_leave_the_list_and_delete_nothing() {
     assert_eq!(world.catalogue.status(None, 0).newest_ms, None);
     assert!(world.work(NodeId(1), true).unwrap_err().cause.contains("would share one location"));
     assert_eq!((world.catalogue.backups.len(), world.sound()), (0, 1));
+}
+
+#[test]
+fn an_error_or_a_short_listing_at_any_call_costs_no_backup() {
+    for storage in [Storage::Bucket, Storage::Share, Storage::OwnDisks] {
+        for (keep, is_short) in
+            [(3, false), (3, true), (Schedule::KEEP_ALL, false), (Schedule::KEEP_ALL, true)]
+        {
+            for call in 1..1_000 {
+                let mut world = after_backups(storage, keep, &[1, 1, 1]);
+                let (before, at) = (world.catalogue.backups.clone(), world.calls + call);
+                *(if is_short { &mut world.short_call } else { &mut world.failing_call }) = at;
+                _ = world.work(NodeId(1), true);
+                let case = format!("{storage:?}, keep {keep}, call {call}, short: {is_short}");
+                assert!(world.catalogue.complete_runs().count() >= 3, "{case}");
+                let kept = &before[usize::from(keep == 3)..];
+                assert!(kept.iter().all(|it| world.catalogue.backups.contains(it)), "{case}");
+                if world.calls < at {
+                    break;
+                }
+                world.work(NodeId(1), true).expect(&case);
+                assert_eq!(world.catalogue.backups.len(), world.sound(), "{case}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_backup_that_cannot_be_looked_at_stays_and_prevents_no_other() {
+    let mut world = after_backups(Storage::Share, 2, &[1, 1]);
+    world.unreadable = Some(world.catalogue.backups[1].location.clone());
+    assert!(world.work(NodeId(1), true).unwrap_err().cause.contains("unreadable"));
+    assert_eq!((world.catalogue.complete_runs().count(), world.sound()), (3, 3));
 }
