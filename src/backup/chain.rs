@@ -6,6 +6,8 @@ use sunstar_kv::{PieceError, PieceSummary};
 use sunstar_wire::WireError;
 use sunstar_wire::backup::{Fields, TimedSlots, push_blob};
 
+use crate::marker::Marker;
+
 pub(crate) const MAGIC: &[u8; 8] = b"SUNSTARB";
 const FORMAT: u32 = 1;
 
@@ -65,6 +67,8 @@ pub struct Part<'a> {
     pub roster: Option<&'a [u8]>,
     /// The cut that follows them.
     pub cut: Option<Cut>,
+    /// Whether the slots hold an unfinished restore after this part.
+    pub is_restoring: bool,
 }
 
 /// Why a part is refused.
@@ -113,6 +117,7 @@ pub struct Chain {
     slots: Vec<Option<PieceSummary>>,
     /// The number and time of the last cut.
     last_cut: (u64, WallTime),
+    marker: Marker,
 }
 
 impl Default for Chain {
@@ -124,7 +129,14 @@ impl Default for Chain {
 impl Chain {
     pub(crate) fn of(identity: Identity) -> Self {
         let slots = vec![None; SLOT_COUNT.into()];
-        Self { identity, parts: 0, checksum: 0, slots, last_cut: (0, WallTime(0)) }
+        Self {
+            identity,
+            parts: 0,
+            checksum: 0,
+            slots,
+            last_cut: (0, WallTime(0)),
+            marker: Marker::default(),
+        }
     }
 
     /// Whose backup it is, as its first part says.
@@ -149,7 +161,11 @@ impl Chain {
                 _ => return Err(Damage::Record),
             }
         }
-        Ok(part)
+        Ok(Part { is_restoring: self.is_restoring(), ..part })
+    }
+
+    pub(crate) const fn is_restoring(&self) -> bool {
+        self.marker.is_set()
     }
 
     /// The hash of the content that the pieces so far give a slot.
@@ -208,6 +224,7 @@ impl Chain {
         if !follows || piece.is_last && from == 0 && piece.puts != to {
             return Err(Damage::Slot(slot));
         }
+        self.marker.apply(slot, bytes)?;
         self.slots[slot.position()] = Some(piece);
         Ok(piece)
     }

@@ -58,6 +58,13 @@ impl Backup {
         let moment = self.cutter.cut(host)?;
         self.check_continues(&moment)?;
         self.copy(host, &moment)?;
+        if self.writer.chain().is_restoring()
+            && let Some(refusal) = host.refusal_amid_restore()
+        {
+            // The next attempt, if there is one, copies what has changed since this image.
+            self.cutter.keep(host, u8::from(matches!(refusal, BackupError::Transient(_))));
+            return Err(refusal);
+        }
         let dates = Slot::all().zip(&moment.holders).map(|(slot, holder)| (slot, holder.1));
         let cut = self.writer.push_cut(moment.time, dates.collect());
         let cut = cut.map_err(|damage| BackupError::Fatal(damage.to_string()))?;

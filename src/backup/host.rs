@@ -29,6 +29,11 @@ pub trait Host {
         let _ = (questions, limit);
     }
 
+    /// The error that prevents a cut of a cluster in which a restore is unfinished; `None` to take it as it is.
+    fn refusal_amid_restore(&self) -> Option<BackupError> {
+        None
+    }
+
     /// Stores a new part durably.
     ///
     /// # Errors

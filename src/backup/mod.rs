@@ -18,6 +18,7 @@ mod chain;
 mod copy;
 mod cut;
 mod host;
+mod marker;
 mod packing;
 #[cfg(test)]
 mod tests;
@@ -25,4 +26,5 @@ mod tests;
 pub use chain::{Chain, Cut, Damage, Identity, PART_BYTES_MAX, Part, part_name, part_number};
 pub use copy::Backup;
 pub use host::{BackupError, Host, Progress, Question, Replica, Response};
+pub use marker::RESTORE_MARKER;
 pub use packing::{pack, unpack};

@@ -158,3 +158,14 @@ fn a_loaded_slot_keeps_dates_and_results_under_another_log_time() {
     assert_eq!(run(&mut target, 59_000, "EXISTS {a}lock {a}old"), ":0");
     assert_eq!(target.state_hash(), target.recomputed_state_hash());
 }
+
+#[test]
+fn a_part_tells_whether_a_restore_is_unfinished() {
+    let (slot, mut chain) = (Slot::of_key(crate::RESTORE_MARKER), Chain::default());
+    let mut writer = Writer::new(Chain::default());
+    for (key, is_restoring) in [(crate::RESTORE_MARKER, true), (b"{sunstar:restoring}", false)] {
+        let export = SlotContent::new(slot).to_restore(1, Some((key, b"b1")));
+        writer.push_piece(&split(export.contents(Index::ZERO), 1_000)[0]).unwrap();
+        assert_eq!(chain.read(&writer.seal().1).unwrap().is_restoring, is_restoring);
+    }
+}

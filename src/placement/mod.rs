@@ -44,7 +44,7 @@ pub use amendment::{Amendment, Placed};
 pub use bounds::{FIRST_EPOCH, GROUPS_MAX, META, REPLICAS};
 pub use catalogue::{
     Archive, Archivist, BACKUPS_MAX, BackupEntry, BackupStatus, Catalogue, CatalogueChange,
-    RunName, Schedule, Setback, Stage, has_ignored_suffix, span,
+    RunName, Schedule, Setback, Stage, UNFINISHED_RESTORE, has_ignored_suffix, span,
 };
 pub use chores::Chores;
 pub use command::{Command, Reason, Refusal};

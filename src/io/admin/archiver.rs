@@ -14,6 +14,8 @@ pub type Archiver = fn() -> Box<dyn Stores>;
 /// The operations on backups that a node's schedule needs. They block, and their errors give cause and remedy.
 #[expect(clippy::missing_errors_doc, reason = "each fails if the cluster or the store does")]
 pub trait Stores {
+    /// Whether a restore into the cluster is unfinished.
+    fn is_restoring(&self, source: &Source) -> Result<bool, String>;
     /// Names the location of a new backup below a root.
     fn name(&mut self, root: &str) -> Result<String, String>;
     /// Takes a backup to a location.

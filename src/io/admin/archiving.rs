@@ -150,6 +150,10 @@ impl Archive for Worker {
         self.ask(Some(change)).map(drop)
     }
 
+    fn is_restoring(&mut self) -> Result<bool, String> {
+        self.stores.is_restoring(&self.source()?)
+    }
+
     fn name(&mut self, root: &str) -> Result<String, String> {
         self.stores.name(root)
     }

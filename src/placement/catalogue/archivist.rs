@@ -13,6 +13,10 @@ use super::location::{check_root, has_ignored_suffix, is_directory};
 use super::{BackupEntry, Catalogue, CatalogueChange, Schedule, Stage};
 use crate::Chores;
 
+/// Why a cluster is not backed up during a restore, with the remedy.
+pub const UNFINISHED_RESTORE: &str = "the cluster holds only a part of a restore, so no backup is taken or deleted; \
+    complete `sunstar ctl restore`, or delete the key sunstar:restoring to keep the data as it is";
+
 /// After this many errors a survey looks for no older runs, since each error may have taken a timeout.
 const ERRORS_MAX: usize = 3;
 
@@ -23,6 +27,8 @@ pub trait Archive {
     fn catalogue(&mut self) -> Result<Catalogue, String>;
     /// Asks for a change. One that the list does not admit is no error.
     fn change(&mut self, change: &CatalogueChange) -> Result<(), String>;
+    /// Whether a restore into the cluster is unfinished.
+    fn is_restoring(&mut self) -> Result<bool, String>;
     /// A new location below `root`.
     fn name(&mut self, root: &str) -> Result<String, String>;
     /// Takes a backup. Returns the Unix milliseconds of its cut, and its bytes.
@@ -193,6 +199,7 @@ impl<'a> Archivist<'a> {
 
     /// Returns its location. The list has a backup before its first file exists, so none is left behind if this node dies.
     fn back_up(&mut self, survey: &Survey, root: &str) -> Result<String, String> {
+        self.check_restored()?;
         let (location, node) = (self.archive.name(root)?, Some(self.node));
         let entry = BackupEntry { location: location.clone(), node, ..BackupEntry::default() };
         if !self.note(entry.clone())? {
@@ -239,6 +246,7 @@ impl<'a> Archivist<'a> {
             self.check_sound(&successor.location)?;
         }
         for entry in expired.into_iter().rev() {
+            self.check_restored()?;
             self.check_still_there(Some(&successor.location))?;
             if self.discard(entry, entry.bytes.max(survey.size(entry)))? {
                 self.delete(entry, Some(&successor.location))?;
@@ -271,6 +279,11 @@ impl<'a> Archivist<'a> {
         self.archive.delete(&entry.location)?;
         self.check_still_there(neighbour)?;
         self.forget(entry, "is deleted")
+    }
+
+    /// An unfinished restore has only a part of the keys, and any backup may be the one that it still needs.
+    fn check_restored(&mut self) -> Result<(), String> {
+        if self.archive.is_restoring()? { Err(UNFINISHED_RESTORE.to_owned()) } else { Ok(()) }
     }
 
     fn check_sound(&mut self, location: &str) -> Result<(), String> {

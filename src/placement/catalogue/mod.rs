@@ -7,7 +7,7 @@ mod retention;
 #[cfg(test)]
 mod tests;
 
-pub use self::archivist::{Archive, Archivist, Setback};
+pub use self::archivist::{Archive, Archivist, Setback, UNFINISHED_RESTORE};
 pub use self::list::{
     BACKUPS_MAX, BackupEntry, BackupStatus, Catalogue, CatalogueChange, Schedule, span,
 };

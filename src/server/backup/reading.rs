@@ -22,6 +22,9 @@ const READ_AHEAD: u8 = 8;
 /// Further back than a cut lies in a backup that follows without trouble.
 const GAP_MIN: Duration = Duration::from_secs(5);
 
+/// What is wrong with a cut that a release before 0.1.5 has taken during a restore.
+const AMID_RESTORE: &str = "was taken during a restore, and may lack keys";
+
 /// Which cut is wanted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Choice {
@@ -47,7 +50,7 @@ pub(super) enum Soundness {
 
 /// Reads every part, and checks the checksums, the order and the hashes of the slots. Fails if the store does.
 pub(super) fn check(store: &Store) -> Result<Soundness, Failure> {
-    let (mut chain, mut time) = (Chain::default(), None);
+    let (mut chain, mut last) = (Chain::default(), None);
     let listing = store.list()?;
     // A part counts as missing only if the listing lacks one too.
     let is_damage = |kind| {
@@ -59,8 +62,8 @@ pub(super) fn check(store: &Store) -> Result<Soundness, Failure> {
             Err(error) => return Ok(Soundness::Unsound(error.cause)),
             Ok(bytes) => bytes,
         };
-        match unpack(bytes).and_then(|it| Ok(chain.read(&it)?.cut)) {
-            Ok(cut) => time = cut.map(|it| it.time).or(time),
+        match unpack(bytes).and_then(|it| chain.read(&it).map(|it| (it.cut, it.is_restoring))) {
+            Ok((cut, is_restoring)) => last = cut.map(|it| (it.time, is_restoring)).or(last),
             Err(damage @ Damage::Format(_)) => {
                 return Err(Failure::failed(format!(
                     "{}; use a newer release",
@@ -70,9 +73,10 @@ pub(super) fn check(store: &Store) -> Result<Soundness, Failure> {
             Err(damage) => return Ok(Soundness::Unsound(damage_in(store, number, &damage))),
         }
     }
-    Ok(match time {
+    Ok(match last {
         None => Soundness::Unsound("it is unfinished".to_owned()),
-        Some(time) => Soundness::Sound { time, cluster: chain.identity().cluster },
+        Some((_, true)) => Soundness::Unsound(format!("it {AMID_RESTORE}")),
+        Some((time, false)) => Soundness::Sound { time, cluster: chain.identity().cluster },
     })
 }
 
@@ -138,6 +142,8 @@ impl Unpacked {
         let mut spool = Spool::new()?;
         let (mut chosen, mut too_late, mut times) = (None, None, Vec::new());
         let (mut roster, mut newer) = (None, None);
+        // The number of the last cut that was not taken during a restore.
+        let mut whole = None;
         let (chain, bytes) = read_parts(store, |part| {
             if let Some(bytes) = part.roster {
                 let damaged =
@@ -151,6 +157,9 @@ impl Unpacked {
                 return Ok(false);
             }
             spool.commit();
+            if !part.is_restoring {
+                whole = Some(cut.number);
+            }
             roster = newer.take().or(roster.take());
             times.push(cut.time);
             Ok(choice != Choice::Number(chosen.insert(cut).number))
@@ -159,8 +168,19 @@ impl Unpacked {
             (Some(cut), Choice::Number(number), _) if cut.number != number => {
                 format!("has no cut {number}; its last is {}", describe(&cut))
             }
+            (Some(cut), Choice::Newest | Choice::At(_), _) if whole != Some(cut.number) => {
+                let earlier =
+                    whole.map_or("an earlier backup".to_owned(), |it| format!("--cut {it}"));
+                format!(
+                    "has {}, which {AMID_RESTORE}; use {earlier}, or --cut {} to take it as it is",
+                    describe(&cut),
+                    cut.number
+                )
+            }
             (Some(cut), ..) => {
-                let warning = shortfall(choice, &cut, too_late);
+                let partial = (whole != Some(cut.number))
+                    .then(|| format!("{} {AMID_RESTORE}", describe(&cut)));
+                let warning = partial.or_else(|| shortfall(choice, &cut, too_late));
                 if let Some(warning) = &warning {
                     note(&format!("warning: {warning}"));
                 }

@@ -8,7 +8,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use clap::ArgMatches;
-use sunstar_backup::Cut;
+use sunstar_backup::{Cut, RESTORE_MARKER as MARKER};
 use sunstar_base::call::call_of;
 use sunstar_base::{ClusterVersion, Micros, Slot, WallTime};
 use sunstar_cli::failure::Failure;
@@ -26,9 +26,6 @@ use super::progress::wall;
 use super::reading::Unpacked;
 use super::summary::{Summary, describe};
 use super::{arguments, capacity, choosing, roster};
-
-/// Holds the backup's ID while a restore is unfinished. It tells a partly restored cluster from one in use.
-const MARKER: &[u8] = b"sunstar:restoring";
 
 const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 
@@ -88,7 +85,7 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
              and run the command again with --replace"
         )));
     }
-    target.client.delete(MARKER).map_err(unfinished)?;
+    target.unmark(&id)?;
     let mut json = totals.json(&cut);
     json["warning"] = backup.warning.into();
     let (users, settings) = roster::restore(matches, &master, backup.roster)?;
@@ -228,12 +225,20 @@ impl Target {
     /// Sets the marker, and empties the slots that do not have their `hashes`. Old keys in late slots would otherwise
     /// take the memory that early slots need.
     fn make_room(&mut self, hashes: &[u64], cut: &Cut, id: &str) -> Result<(), Failure> {
-        let is_marked = self.maybe_mark(id)?;
+        let (mut is_marked, mut emptied) = (self.maybe_mark(id)?, 0_u32);
         for slot in Slot::all() {
             if self.slots[slot.position()].hash != hashes[slot.position()] {
                 let empty = SlotContent::new(slot);
                 let marker = is_marked.then_some(id);
                 self.load(&empty, cut, marker)?;
+                // Until the marker fits, a backup would take the half-emptied cluster for whole.
+                if !is_marked && self.slots[slot.position()].keys > 0 {
+                    emptied += 1;
+                    if emptied.is_power_of_two() {
+                        self.settle(0)?;
+                        is_marked = self.maybe_mark(id)?;
+                    }
+                }
             }
         }
         self.settle(0)?;
@@ -241,6 +246,18 @@ impl Target {
         let mut pauses = Pauses::within(FREEING_TIME);
         while !self.maybe_mark(id)? && pauses.take_one() {}
         Ok(())
+    }
+
+    /// Ends the restore. Whoever has removed or changed the marker has done so to loaded keys too, as `FLUSHALL` does.
+    fn unmark(&mut self, id: &str) -> Result<(), Failure> {
+        let marker = self.client.get(MARKER).map_err(unfinished)?.value;
+        if marker.map_or(self.may_evict, |it| it == id.as_bytes()) {
+            return self.client.delete(MARKER).map(drop).map_err(unfinished);
+        }
+        Err(Failure::failed(
+            "the restore is unfinished: keys were deleted meanwhile, or another restore has begun; keep clients away, \
+             and run the command again with --replace",
+        ))
     }
 
     /// A cluster whose memory is full takes no marker.

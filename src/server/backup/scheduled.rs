@@ -14,6 +14,7 @@ mod worker;
 
 use serde::de::DeserializeOwned;
 use sunstar_admin::{Archiver, Source, Stores};
+use sunstar_backup::RESTORE_MARKER;
 use sunstar_base::{ClusterId, WallTime};
 
 use self::child::Child;
@@ -55,6 +56,14 @@ impl ChildStores {
 }
 
 impl Stores for ChildStores {
+    fn is_restoring(&self, source: &Source) -> Result<bool, String> {
+        let mut client = Links::of_node(source).client().map_err(|failure| failure.text)?;
+        let marker = client.get(RESTORE_MARKER).map_err(|error| {
+            format!("cannot read the cluster: {error}; see `sunstar ctl health`")
+        })?;
+        Ok(marker.value.is_some())
+    }
+
     fn name(&mut self, root: &str) -> Result<String, String> {
         self.call(Operation::Name, root, &[])
     }

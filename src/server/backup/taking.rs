@@ -14,7 +14,7 @@ use sunstar_backup::{
 };
 use sunstar_base::{Micros, SLOT_COUNT, WallTime};
 use sunstar_cli::failure::Failure;
-use sunstar_placement::{RunName, has_ignored_suffix};
+use sunstar_placement::{RunName, UNFINISHED_RESTORE, has_ignored_suffix};
 use sunstar_remote::master::Master;
 use sunstar_wire::map::ClusterView;
 
@@ -146,6 +146,8 @@ struct Run<S> {
     /// Whether parts have format 2, and the users and settings that they hold.
     packs: bool,
     roster: Roster,
+    /// Whether it waits for the end of a restore, instead of failing.
+    follows: bool,
     written: u64,
     /// When data last came.
     progressed: Instant,
@@ -205,6 +207,7 @@ impl<S: Sink> Run<S> {
             rate: job.rate,
             packs: job.roster.settings.is_some(),
             roster: Roster::default(),
+            follows: job.follower.is_some(),
             written: 0,
             progressed: now(),
             ticker: Ticker::new(),
@@ -260,6 +263,11 @@ impl<S: Sink> Host for Run<S> {
 
     fn repeat(&mut self, questions: &[(Replica, Question)], limit: Micros) {
         self.links.repeat(questions, limit);
+    }
+
+    fn refusal_amid_restore(&self) -> Option<BackupError> {
+        let kind = if self.follows { BackupError::Transient } else { BackupError::Fatal };
+        Some(kind(UNFINISHED_RESTORE.to_owned()))
     }
 
     fn store(&mut self, number: u64, bytes: Vec<u8>) -> Result<(), BackupError> {

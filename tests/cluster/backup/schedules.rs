@@ -159,3 +159,18 @@ fn the_process_for_backups_has_no_settings_and_ends_with_its_node() {
     cluster.kill_all();
     wait_until("the child has ended", || !is_child(&child));
 }
+
+#[test]
+fn no_backup_is_taken_of_an_unfinished_restore() {
+    let cluster = testbed().start(ONE);
+    let [root, by_hand] =
+        ["root", "by-hand"].map(|it| cluster.directory().join(it).display().to_string());
+    connect(&cluster).put(b"sunstar:restoring", b"00000000000000b1").unwrap();
+    schedule(&cluster, &root, "--every=1s");
+    assert_refused(&cluster, &["backup", &by_hand], "only a part of a restore");
+    await_trouble(&cluster, "only a part of a restore");
+    assert!(!Path::new(&root).exists());
+    connect(&cluster).delete(b"sunstar:restoring").unwrap();
+    assert_eq!(cluster.ctl().done(&["backup", &by_hand])["cut"], 1);
+    await_complete(&cluster, 1);
+}

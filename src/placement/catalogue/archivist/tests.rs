@@ -29,6 +29,7 @@ struct Run {
     was_complete: bool,
     /// Each part's disk and number. Disk 0 is the share or the bucket.
     parts: BTreeSet<(u64, u64)>,
+    /// A part is damaged, or the cut holds an unfinished restore. Reading it back shows either.
     is_corrupt: bool,
     /// A fault has taken parts of it.
     is_harmed: bool,
@@ -58,6 +59,8 @@ struct World {
     short_call: u64,
     /// The run whose size the store never tells.
     unreadable: Option<String>,
+    /// The source of a restore that was interrupted.
+    restoring: Option<String>,
 }
 
 /// One node, for one piece of work.
@@ -102,6 +105,7 @@ impl World {
             failing_call: 0,
             short_call: 0,
             unreadable: None,
+            restoring: None,
         }
     }
 
@@ -257,6 +261,10 @@ impl Archive for Worker<'_> {
         self.step().map(drop)
     }
 
+    fn is_restoring(&mut self) -> Result<bool, String> {
+        self.step().map(|_| self.world.restoring.is_some())
+    }
+
     fn name(&mut self, root: &str) -> Result<String, String> {
         self.step()?;
         let location =
@@ -270,7 +278,8 @@ impl Archive for Worker<'_> {
             let disk = self.step()?;
             self.run(location).parts.insert((disk, number));
         }
-        self.run(location).is_corrupt = self.world.has_faults && self.world.rng.u32(..15) == 0;
+        self.run(location).is_corrupt = self.world.restoring.is_some()
+            || self.world.has_faults && self.world.rng.u32(..15) == 0;
         Ok((self.world.now_ms, PARTS))
     }
 
@@ -464,4 +473,15 @@ fn a_backup_that_cannot_be_looked_at_stays_and_prevents_no_other() {
     world.unreadable = Some(world.catalogue.backups[1].location.clone());
     assert!(world.work(NodeId(1), true).unwrap_err().cause.contains("unreadable"));
     assert_eq!((world.catalogue.complete_runs().count(), world.sound()), (3, 3));
+}
+
+#[test]
+fn nothing_is_taken_or_deleted_during_a_restore() {
+    let mut world = after_backups(Storage::Bucket, 2, &[1, 1]);
+    world.restoring = Some(world.catalogue.backups[0].location.clone());
+    world.set_schedule("a", 1, 0);
+    for takes in [true, false] {
+        assert_eq!(world.work(NodeId(1), takes).unwrap_err().cause, UNFINISHED_RESTORE);
+    }
+    assert_eq!((world.runs.len(), world.sound()), (2, 2));
 }
