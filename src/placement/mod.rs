@@ -43,8 +43,9 @@ mod transition;
 pub use amendment::{Amendment, Placed};
 pub use bounds::{FIRST_EPOCH, GROUPS_MAX, META, REPLICAS};
 pub use catalogue::{
-    Archive, Archivist, BACKUPS_MAX, BackupEntry, BackupStatus, Catalogue, CatalogueChange,
-    RunName, Schedule, Setback, Stage, UNFINISHED_RESTORE, has_ignored_suffix, span,
+    Archive, Archivist, BACKUPS_MAX, BackupEntry, BackupStatus, Candidates, Catalogue,
+    CatalogueChange, RunName, RunQuery, Schedule, Setback, Stage, StoredRun, UNFINISHED_RESTORE,
+    has_ignored_suffix, span,
 };
 pub use chores::Chores;
 pub use command::{Command, Reason, Refusal};

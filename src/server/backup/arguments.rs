@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chrono::DateTime;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
-use sunstar_base::WallTime;
+use sunstar_base::{ClusterId, WallTime};
 use sunstar_cli::failure::Failure;
 use sunstar_cli::{byte_size, span};
 
@@ -120,13 +120,17 @@ pub(super) fn choice(matches: &ArgMatches) -> Choice {
     number.or(matches.get_one("at").copied().map(Choice::At)).unwrap_or(Choice::Newest)
 }
 
+pub(super) fn source(matches: &ArgMatches) -> Option<ClusterId> {
+    matches.get_one("from-cluster").copied()
+}
+
 fn location_argument() -> Arg {
     Arg::new("location").value_name("DIR|URL").required(true).help(
         "A directory, or an s3://, gs:// or az:// URL configured by AWS_*, GOOGLE_* or AZURE_* variables",
     )
 }
 
-pub(super) fn choice_arguments() -> [Arg; 2] {
+pub(super) fn choice_arguments() -> [Arg; 3] {
     [
         Arg::new("at")
             .long("at")
@@ -139,11 +143,22 @@ pub(super) fn choice_arguments() -> [Arg; 2] {
             .value_parser(value_parser!(u64).range(1..))
             .conflicts_with("at")
             .help("Use this cut, and ignore everything after it"),
+        Arg::new("from-cluster")
+            .long("from-cluster")
+            .value_name("ID")
+            .value_parser(parse_cluster)
+            .help("Use only a backup of this cluster, where several have written to one location"),
     ]
 }
 
 fn flag(name: &'static str, help: &'static str) -> Arg {
     Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)
+}
+
+fn parse_cluster(text: &str) -> Result<ClusterId, &'static str> {
+    let id = u64::from_str_radix(text, 16).ok().filter(|&it| it != 0);
+    id.map(ClusterId)
+        .ok_or("write a cluster's 16 hex digits, as `sunstar inspect backup` shows them")
 }
 
 fn parse_time(text: &str) -> Result<WallTime, &'static str> {

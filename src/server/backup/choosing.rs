@@ -2,8 +2,9 @@
 
 use clap::ArgMatches;
 use serde_json::{Value, json};
+use sunstar_base::ClusterId;
 use sunstar_cli::failure::Failure;
-use sunstar_placement::RunName;
+use sunstar_placement::{Candidates, RunName, RunQuery};
 
 use super::arguments;
 use super::progress::{date, note};
@@ -16,13 +17,19 @@ pub(super) struct Origin {
     location: String,
     /// If a schedule's location was named: its newer backups, each with the reason why it was passed over.
     passed_over: Option<Vec<(String, String)>>,
+    /// Why the operator may have expected another backup.
+    warning: Option<String>,
 }
 
 /// Only damage passes a backup over. A store that fails for a moment must not bring back older data.
-pub(super) fn read(matches: &ArgMatches, store: &Store) -> Result<(Unpacked, Origin), Failure> {
+pub(super) fn read(
+    matches: &ArgMatches,
+    store: &Store,
+    query: RunQuery,
+) -> Result<(Unpacked, Origin), Failure> {
     let (choice, listing) = (arguments::choice(matches), store.list()?);
     let runs = RunName::newest_first(&listing.runs);
-    let root = store.root();
+    let (root, source) = (store.root(), arguments::source(matches));
     if listing.parts > 0 || runs.is_empty() {
         if let Some(newest) = runs.first() {
             note(&format!(
@@ -30,8 +37,8 @@ pub(super) fn read(matches: &ArgMatches, store: &Store) -> Result<(Unpacked, Ori
                 newest.below(root)
             ));
         }
-        let origin = Origin { location: store.to_string(), passed_over: None };
-        return Ok((Unpacked::read(store, choice)?, origin));
+        let origin = Origin { location: store.to_string(), passed_over: None, warning: None };
+        return origin.checked(Unpacked::read(store, choice)?, source.unwrap_or_default());
     }
     let latest = match choice {
         Choice::Newest => None,
@@ -44,11 +51,20 @@ pub(super) fn read(matches: &ArgMatches, store: &Store) -> Result<(Unpacked, Ori
     };
     let has_begun =
         |name: &&RunName| latest.is_none_or(|it| name.time <= RunName::time_of(&date(it)));
+    let runs = reading::identify(store, &runs.into_iter().filter(has_begun).collect::<Vec<_>>())?;
+    let query = RunQuery { source, resumed: query.resumed.filter(|_| latest.is_none()), ..query };
+    let Candidates { runs, cluster, warning } = query.candidates(&runs).map_err(Failure::failed)?;
+    if let Some(warning) = &warning {
+        note(&format!("warning: {warning}"));
+    }
     let mut passed_over = Vec::new();
-    for location in runs.into_iter().filter(has_begun).map(|it| it.below(root)) {
+    for location in runs.into_iter().map(|it| it.location.clone()) {
         let run = arguments::store(matches, &location)?;
         let failure = match Unpacked::read(&run, choice) {
-            Ok(backup) => return Ok((backup, Origin { location, passed_over: Some(passed_over) })),
+            Ok(backup) => {
+                return Origin { location, passed_over: Some(passed_over), warning }
+                    .checked(backup, cluster);
+            }
             Err(failure) => failure,
         };
         let why = match reading::check(&run)? {
@@ -61,16 +77,37 @@ pub(super) fn read(matches: &ArgMatches, store: &Store) -> Result<(Unpacked, Ori
         note(&format!("warning: passing over {location}: {why}"));
         passed_over.push((location, why));
     }
+    let whose = source.map_or(String::new(), |it| format!(" of cluster {:016x}", it.0));
     let when = latest.map_or(String::new(), |it| format!(" of {} or before", date(it)));
     Err(Failure::failed(format!(
-        "the schedule in {store} has no sound backup{when}; use another location"
+        "the schedule in {store} has no sound backup{whose}{when}; use another location"
     )))
 }
 
 impl Origin {
+    /// Whether the backup was chosen among a schedule's.
+    pub(super) const fn is_scheduled(&self) -> bool {
+        self.passed_over.is_some()
+    }
+
+    fn checked(self, backup: Unpacked, meant: ClusterId) -> Result<(Unpacked, Self), Failure> {
+        let found = backup.identity.cluster;
+        if meant.accepts(found) {
+            return Ok((backup, self));
+        }
+        Err(Failure::failed(format!(
+            "{} is a backup of cluster {:016x}, not {:016x}; check the location and --from-cluster",
+            self.location, found.0, meant.0
+        )))
+    }
+
     /// Adds to a command's result which backup it has used.
     pub(super) fn added_to(self, Summary { text, mut json }: Summary) -> Summary {
         json["location"] = self.location.as_str().into();
+        if let Some(warning) = self.warning {
+            let other = json["warning"].as_str().map_or(String::new(), |it| format!(". {it}"));
+            json["warning"] = format!("{warning}{other}").into();
+        }
         let Some(passed_over) = self.passed_over else { return Summary { text, json } };
         let row =
             |(location, why): &(String, String)| json!({ "location": location, "reason": why });

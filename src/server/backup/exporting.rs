@@ -14,6 +14,7 @@ use sunstar_admin::Source;
 use sunstar_backup::Cut;
 use sunstar_base::SLOT_COUNT;
 use sunstar_cli::failure::Failure;
+use sunstar_placement::RunQuery;
 use sunstar_rdb::Writer;
 use sunstar_remote::master::{Master, governing};
 use tempfile::{Builder, NamedTempFile};
@@ -164,7 +165,8 @@ fn unpack(matches: &ArgMatches) -> Result<(Spool, Cut, Option<Origin>), Failure>
         let (spool, cut) = spool_cut(Links::new(&Master::read(matches))?, rate, timeout)?;
         return Ok((spool, cut, None));
     };
-    let (backup, origin) = choosing::read(matches, &arguments::store(matches, location)?)?;
+    let (backup, origin) =
+        choosing::read(matches, &arguments::store(matches, location)?, RunQuery::default())?;
     Ok((backup.spool, backup.cut, Some(origin)))
 }
 

@@ -6,11 +6,11 @@ use sunstar_cli::failure::Failure;
 use sunstar_cli::table::aligned;
 use sunstar_placement::RunName;
 
-use super::arguments;
 use super::progress::size;
 use super::summary::Summary;
+use super::{arguments, reading};
 
-/// Reads no part, so a backup that it lists may be unfinished or damaged.
+/// Reads only first parts, so a backup that it lists may be unfinished or damaged.
 pub(super) fn list(matches: &ArgMatches) -> Result<Summary, Failure> {
     let store = arguments::store(matches, arguments::location(matches))?;
     let listing = store.list()?;
@@ -23,11 +23,24 @@ pub(super) fn list(matches: &ArgMatches) -> Result<Summary, Failure> {
     }
     let mut rows = vec![["BEGUN", "SIZE", "LOCATION"].map(str::to_owned).to_vec()];
     let mut backups = Vec::<Value>::new();
-    for run in RunName::newest_first(&listing.runs) {
+    let runs = RunName::newest_first(&listing.runs);
+    let clusters: Vec<_> = reading::identify(&store, &runs)?
+        .iter()
+        .map(|run| run.cluster().map(|it| format!("{:016x}", it.0)))
+        .collect();
+    for (run, cluster) in runs.iter().zip(&clusters) {
         let (begun, location) = (run.date(), run.below(store.root()));
         let bytes = arguments::size_at(matches, &location)?;
-        backups.push(json!({ "location": location, "begun": begun, "bytes": bytes }));
+        backups.push(
+            json!({ "location": location, "begun": begun, "bytes": bytes, "cluster": cluster }),
+        );
         rows.push(vec![begun, size(bytes), location]);
+    }
+    if clusters.iter().flatten().min() != clusters.iter().flatten().max() {
+        let cells = clusters.iter().map(|it| it.as_deref().unwrap_or("unknown"));
+        for (row, cell) in rows.iter_mut().zip(["CLUSTER"].into_iter().chain(cells)) {
+            row.insert(2, cell.to_owned());
+        }
     }
     Ok(Summary { text: aligned(&rows).trim_end().to_owned(), json: json!({ "backups": backups }) })
 }

@@ -34,6 +34,7 @@ use std::process::ExitCode;
 use clap::ArgMatches;
 use serde_json::json;
 use sunstar_cli::failure::Failure;
+use sunstar_placement::RunQuery;
 
 pub use self::arguments::{backup_arguments, inspect_command, list_command, restore_arguments};
 pub use self::exporting::{export, export_command, export_for_sync};
@@ -77,7 +78,7 @@ pub fn list(matches: &ArgMatches) -> Result<ExitCode, Failure> {
 
 fn verify(matches: &ArgMatches) -> Result<Summary, Failure> {
     let store = arguments::store(matches, arguments::location(matches))?;
-    let (mut backup, origin) = choosing::read(matches, &store)?;
+    let (mut backup, origin) = choosing::read(matches, &store, RunQuery::default())?;
     let totals = backup.for_each_slot("verifying", |_| Ok(()))?;
     let Unpacked { identity, cut, times, bytes, roster, .. } = backup;
     let gap = times.windows(2).map(|pair| pair[1].0 - pair[0].0).max().unwrap_or(0) / 1_000;

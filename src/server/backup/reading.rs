@@ -1,6 +1,7 @@
 //! Reading a backup: checks its parts, chooses a cut, and rebuilds the slots at that cut.
 
 use std::fmt::{self, Display};
+use std::thread;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -9,6 +10,7 @@ use sunstar_backup::{Chain, Cut, Damage, Identity, Part, unpack};
 use sunstar_base::{ClusterId, SLOT_COUNT, WallTime};
 use sunstar_cli::failure::Failure;
 use sunstar_kv::SlotContent;
+use sunstar_placement::{RunName, StoredRun};
 
 use super::outage::{ErrorKind, StoreError};
 use super::progress::{Ticker, date, note, size};
@@ -38,6 +40,36 @@ pub(super) enum Choice {
 pub(super) fn read_chain(store: &Store) -> Result<Option<Chain>, Failure> {
     let (chain, bytes) = read_parts(store, |_| Ok(true))?;
     Ok((bytes > 0).then_some(chain))
+}
+
+/// Reads whose backup each of a schedule's runs is from its first part, which holds nothing else.
+pub(super) fn identify(store: &Store, runs: &[&RunName]) -> Result<Vec<StoredRun>, Failure> {
+    let mut identified = Vec::new();
+    for batch in runs.chunks(READ_AHEAD.into()) {
+        thread::scope(|scope| {
+            let reads: Vec<_> =
+                batch.iter().map(|run| scope.spawn(|| identify_run(&store.of_run(run)))).collect();
+            reads.into_iter().try_for_each(|read| {
+                read.join().expect("reading does not panic").map(|run| identified.push(run))
+            })
+        })?;
+    }
+    Ok(identified)
+}
+
+fn identify_run(run: &Store) -> Result<StoredRun, Failure> {
+    let mut chain = Chain::default();
+    let is_known = match run.get_all(0..1).remove(0) {
+        Ok(file) => unpack(file).is_ok_and(|part| chain.read(&part).is_ok()),
+        Err(error) if error.is_transient() => return Err(outage(&error)),
+        // An old run that is unreadable, as in an archive tier, must not prevent the restore of a newer one.
+        Err(error) => {
+            note(&format!("warning: a backup's cluster is unknown: {}", error.cause));
+            false
+        }
+    };
+    let Identity { backup, cluster } = chain.identity();
+    Ok(StoredRun { location: run.to_string(), identity: is_known.then_some((backup, cluster)) })
 }
 
 /// What reading a backup back whole has shown.

@@ -15,6 +15,7 @@ use sunstar_cli::failure::Failure;
 use sunstar_client::blocking::{Client, Ticket};
 use sunstar_client::{ClientError, Command, Rejection, Reply};
 use sunstar_kv::{SlotContent, SlotExport};
+use sunstar_placement::RunQuery;
 use sunstar_remote::asking::Pauses;
 use sunstar_remote::master::Master;
 use sunstar_remote::version;
@@ -23,9 +24,13 @@ use super::capacity::Limits;
 use super::dry_run::{self, DryRun};
 use super::links::Links;
 use super::progress::wall;
-use super::reading::Unpacked;
+use super::reading::{Choice, Unpacked};
 use super::summary::{Summary, describe};
 use super::{arguments, capacity, choosing, roster};
+
+/// Follows the backup's ID in the marker if it was chosen as a schedule's newest. The same command then goes on with that
+/// backup, even if a newer one has appeared.
+const AS_NEWEST: &str = " newest";
 
 const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 
@@ -42,16 +47,18 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     let store = arguments::store(matches, arguments::location(matches))?;
     let (master, replaces) = (Master::read(matches), matches.get_flag("replace"));
     // Reading the backup may take long, so the cluster is looked at before and after.
-    let version = {
+    let (version, query) = {
         let mut target = Target::survey(&master)?;
         if !replaces {
             target.check_unused(None)?;
         }
-        version::of_data(&mut target.client)?
+        (version::of_data(&mut target.client)?, target.query()?)
     };
     let mut dry_run = DryRun::new(version, wall());
-    let (mut backup, origin) = choosing::read(matches, &store)?;
-    let (id, cut) = (format!("{:016x}", backup.identity.backup), backup.cut.clone());
+    let (mut backup, origin) = choosing::read(matches, &store, query)?;
+    let is_newest = origin.is_scheduled() && arguments::choice(matches) == Choice::Newest;
+    let suffix = if is_newest { AS_NEWEST } else { "" };
+    let (id, cut) = (format!("{:016x}{suffix}", backup.identity.backup), backup.cut.clone());
     let (mut hashes, mut slot_bytes) = (Vec::new(), Vec::new());
     backup.for_each_slot("checking", |content| {
         let export = export_of(content, &cut, Some(&id));
@@ -180,11 +187,20 @@ impl Target {
         }
     }
 
+    /// What this cluster contributes to the choice among a schedule's backups.
+    fn query(&mut self) -> Result<RunQuery, Failure> {
+        let marker = self.client.get(MARKER).map_err(Failure::failed)?.value.unwrap_or_default();
+        let id = str::from_utf8(&marker).ok().and_then(|it| it.strip_suffix(AS_NEWEST));
+        let resumed = id.and_then(|it| u64::from_str_radix(it, 16).ok());
+        Ok(RunQuery { source: None, target: Some(self.client.cluster()), resumed })
+    }
+
     /// Accepts a cluster that is empty, or holds an unfinished restore of the backup `id`; `None`: of any.
     fn check_unused(&mut self, id: Option<&str>) -> Result<(), Failure> {
         let keys: u64 = self.slots.iter().map(|slot| slot.keys).sum();
         let marker = self.client.get(MARKER).map_err(Failure::failed)?.value;
-        if keys == 0 || marker.is_some_and(|marker| id.is_none_or(|id| marker == id.as_bytes())) {
+        let id = id.unwrap_or_default().trim_end_matches(AS_NEWEST);
+        if keys == 0 || marker.is_some_and(|marker| marker.starts_with(id.as_bytes())) {
             return Ok(());
         }
         Err(Failure::failed(format!(

@@ -149,6 +149,16 @@ impl Store {
         Self::existing(location, retries)
     }
 
+    /// The backup of a run in this location, on the same connections.
+    pub(super) fn of_run(&self, run: &RunName) -> Self {
+        Self {
+            location: run.below(self.root()),
+            prefix: self.prefix.clone().join(run.to_string()),
+            directory: self.directory.as_ref().map(|it| it.join(run.to_string())),
+            ..self.clone()
+        }
+    }
+
     /// The location without what the store ignores of it.
     pub(super) fn root(&self) -> &str {
         let end = self.location.find(['?', '#']).filter(|_| has_ignored_suffix(&self.location));

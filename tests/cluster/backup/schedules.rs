@@ -174,3 +174,17 @@ fn no_backup_is_taken_of_an_unfinished_restore() {
     assert_eq!(cluster.ctl().done(&["backup", &by_hand])["cut"], 1);
     await_complete(&cluster, 1);
 }
+
+#[test]
+fn a_restore_does_not_guess_between_two_clusters_in_one_location() {
+    let [production, staging] = [(); 2].map(|()| testbed().start(ONE));
+    let root = production.directory().join("backups").display().to_string();
+    let runs = [&production, &staging].map(|cluster| {
+        schedule(cluster, &root, "--every=1000d");
+        await_complete(cluster, 1).remove(0)
+    });
+    assert_refused(&production, &["restore", &root], "backups of 2 clusters");
+    assert!(inspect(&[&root])["warning"].to_string().contains("2 clusters"));
+    let id = format!("{:016x}", connect(&production).cluster().0);
+    assert_eq!(staging.ctl().done(&["restore", &root, "--from-cluster", &id])["location"], runs[0]);
+}

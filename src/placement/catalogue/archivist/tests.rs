@@ -1,18 +1,22 @@
 //! Three archivists and the list, under pauses, crashes, late messages, lost disks, shares that go away and stores that fail
 //! or corrupt. Any node works at any time, which is more than the shard master would ask.
 //!
+//! Restores begin and are interrupted, and another cluster writes to the same location.
+//!
 //! A pause is a call that runs other nodes' work before it returns.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
-use sunstar_base::{ClusterVersion, NodeId};
+use sunstar_base::{ClusterId, ClusterVersion, NodeId};
 
 use super::*;
-use crate::RunName;
+use crate::{RunName, RunQuery, StoredRun};
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const PARTS: u64 = 3;
+const OURS: ClusterId = ClusterId(1);
+const THEIRS: ClusterId = ClusterId(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Storage {
@@ -24,6 +28,9 @@ enum Storage {
 /// What has really become of a run.
 #[derive(Debug, Default)]
 struct Run {
+    /// The backup's ID, which also orders the runs.
+    id: u64,
+    cluster: ClusterId,
     /// Its place among all runs, and the number of its schedule, once it is listed.
     listed: Option<(u64, u64)>,
     was_complete: bool,
@@ -61,6 +68,8 @@ struct World {
     unreadable: Option<String>,
     /// The source of a restore that was interrupted.
     restoring: Option<String>,
+    /// Counts the changes of `restoring`.
+    restores: u64,
 }
 
 /// One node, for one piece of work.
@@ -70,6 +79,8 @@ struct Worker<'a> {
     is_dead: bool,
     /// [`World::losses`] when it last read a backup back.
     verified_at: Option<u64>,
+    /// [`World::restores`] when its work began.
+    restores: u64,
 }
 
 impl Run {
@@ -106,6 +117,7 @@ impl World {
             short_call: 0,
             unreadable: None,
             restoring: None,
+            restores: 0,
         }
     }
 
@@ -150,7 +162,13 @@ impl World {
         let doubts_directory = self.has_faults && self.rng.bool();
         let chores =
             Chores { back_up: takes.then(String::new), doubts_directory, ..Chores::default() };
-        let mut worker = Worker { world: self, node, is_dead: false, verified_at: None };
+        let mut worker = Worker {
+            restores: self.restores,
+            world: self,
+            node,
+            is_dead: false,
+            verified_at: None,
+        };
         let result = Archivist::new(node, &mut worker).work(&chores);
         self.busy.remove(&node);
         result
@@ -188,8 +206,55 @@ impl World {
             }
             77 => self.apply(&CatalogueChange::Schedule(None)),
             78 => self.now_ms += 1 << 35,
+            79..82 => self.add_foreign_run(),
+            82..86 => self.restore(),
+            86..110 if self.restoring.is_some() => self.restore(),
             _ => {}
         }
+    }
+
+    fn add_run(&mut self, root: &str, run: Run) -> String {
+        let location =
+            RunName::after(&[], "2026-01-01T00:00:00.000Z", self.rng.u32(..)).below(root);
+        self.runs.insert(location.clone(), Run { id: self.runs.len() as u64, ..run });
+        location
+    }
+
+    fn add_foreign_run(&mut self) {
+        let Some(Schedule { to, .. }) = self.catalogue.schedule.clone() else { return };
+        let parts = (0..self.rng.u64(1..=PARTS)).map(|it| (0, it)).collect();
+        self.add_run(&to, Run { cluster: THEIRS, parts, ..Run::default() });
+    }
+
+    /// Restores the newest sound backup on the share or in the bucket, and may be interrupted.
+    fn restore(&mut self) {
+        let mut present: Vec<_> = self.runs.iter().filter(|it| it.1.parts_on(0) > 0).collect();
+        present.sort_by_key(|it| std::cmp::Reverse(it.1.id));
+        let stored = |(location, run): (&String, &Run)| StoredRun {
+            location: location.clone(),
+            identity: run.parts.contains(&(0, 0)).then_some((run.id, run.cluster)),
+        };
+        let stored: Vec<_> = present.into_iter().map(stored).collect();
+        let (earlier, seed) = (self.restoring.clone(), self.seed);
+        let resumed = earlier.as_ref().map(|it| self.runs[it].id);
+        let query = RunQuery { source: None, target: Some(OURS), resumed };
+        let candidates = query.candidates(&stored).unwrap_or_else(|_| {
+            self.events.insert("is one of two clusters'".to_owned());
+            RunQuery { source: Some(OURS), ..query }.candidates(&stored).unwrap()
+        });
+        let is_whole = |it: &String| self.runs[it].is_sound() && self.runs[it].parts_on(0) == PARTS;
+        let chosen = candidates.runs.iter().map(|it| it.location.clone()).find(is_whole);
+        if earlier.as_ref().is_some_and(is_whole) {
+            assert_eq!(chosen, earlier, "seed {seed}: a restore goes on with its backup");
+            self.events.insert("is restored further".to_owned());
+        } else if stored.iter().any(|it| it.cluster() == Some(OURS)) {
+            assert!(
+                chosen.iter().all(|it| self.runs[it].cluster == OURS),
+                "seed {seed}: {chosen:?}"
+            );
+        }
+        self.restoring = chosen.filter(|_| self.rng.bool());
+        self.restores += u64::from(self.restoring != earlier);
     }
 
     fn lose(&mut self, is_lost: impl Fn(&String, &(u64, u64)) -> bool) {
@@ -233,6 +298,11 @@ impl Worker<'_> {
     fn check_superseded(&self, location: &str) {
         let World { runs, losses, seed, .. } = &*self.world;
         let run = &runs[location];
+        assert_eq!(run.cluster, OURS, "seed {seed}: {location}");
+        // A restore may choose a backup whose deletion is already decided.
+        let is_source = self.world.restoring.as_deref() == Some(location)
+            && self.restores == self.world.restores;
+        assert!(!is_source, "seed {seed}: a restore needs {location}");
         let is_later =
             |it: &Run| it.listed.zip(run.listed).is_some_and(|(a, b)| a.0 > b.0 && a.1 == b.1);
         let has_successor = runs.values().any(|it| is_later(it) && it.is_sound());
@@ -267,10 +337,7 @@ impl Archive for Worker<'_> {
 
     fn name(&mut self, root: &str) -> Result<String, String> {
         self.step()?;
-        let location =
-            RunName::after(&[], "2026-01-01T00:00:00.000Z", self.world.rng.u32(..)).below(root);
-        self.world.runs.insert(location.clone(), Run::default());
-        Ok(location)
+        Ok(self.world.add_run(root, Run { cluster: OURS, ..Run::default() }))
     }
 
     fn take(&mut self, location: &str) -> Result<(u64, u64), String> {
@@ -330,6 +397,7 @@ fn the_newest_sound_backup_stays_and_what_is_listed_can_be_read() {
         (0..25).for_each(|_| world.work_anywhere());
 
         (world.has_faults, world.unmounted) = (false, BTreeSet::new());
+        world.restoring = None;
         world.set_schedule("a", 2, 0);
         for node in NODES {
             if let Err(setback) = world.work(node, true) {
@@ -356,6 +424,9 @@ fn the_newest_sound_backup_stays_and_what_is_listed_can_be_read() {
         "has vanished",
         "is gone: mount",
         "is damaged",
+        "is one of two",
+        "is restored further",
+        "cluster holds only a part",
     ] {
         assert!(events.iter().any(|it| it.starts_with(event)), "no backup {event}: {events:?}");
     }
@@ -378,7 +449,8 @@ fn a_share_that_is_away_gets_no_backup_and_keeps_its_list() {
     assert!(world.work(NodeId(1), true).unwrap_err().misses_backups);
     let chores =
         Chores { back_up: Some(String::new()), doubts_directory: true, ..Chores::default() };
-    let mut worker = Worker { world: &mut world, node, is_dead: false, verified_at: None };
+    let mut worker =
+        Worker { restores: 0, world: &mut world, node, is_dead: false, verified_at: None };
     assert!(!Archivist::new(node, &mut worker).work(&chores).unwrap_err().misses_backups);
     assert_eq!((&world.catalogue, world.runs.len()), (&before, 3));
     world.unmounted.clear();
