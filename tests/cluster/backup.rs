@@ -67,6 +67,28 @@ fn each_cut_is_restored_into_another_shape_and_damage_is_named() {
     assert_refused(&target, &["restore", location, "--replace"], "0000000002.backup is damaged");
 }
 
+#[test]
+fn gathered_slots_spread_for_a_backup_that_needs_all_nodes() {
+    let source = testbed().start(Shape { nodes: 1, smp: 1 });
+    let (location, mut client) =
+        (source.directory().join("backup").display().to_string(), connect(&source));
+    // An even share of the slots would leave all these keys in one group.
+    let keys = (0..10_000).map(|it: u32| it.to_string());
+    let keys = keys.filter(|it| sunstar::base::Slot::of_key(it.as_bytes()).number() < 200);
+    for key in keys.take(44) {
+        client.put(key.as_bytes(), &vec![7; 100_000]).expect("written");
+    }
+    source.ctl().done(&["backup", &location]);
+    let (target, doors) = crate::resp::start_with(
+        Shape { nodes: 4, smp: 1 },
+        &["--resp-forward", "--auto-placement=true"],
+    );
+    let mut redis = sunstar_testbed::resp::Connection::connect(doors[0]);
+    assert_eq!(redis.ask("CONFIG SET maxmemory 4mb"), "+OK");
+    target.ctl().done(&["restore", &location]);
+    assert_eq!(redis.ask("DBSIZE"), ":44");
+}
+
 /// `backup --follow`, which is killed if a test fails.
 struct Follower {
     child: Child,

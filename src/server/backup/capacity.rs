@@ -9,13 +9,14 @@ use sunstar_base::NodeId;
 use sunstar_base::eviction::{Eviction, maxmemory};
 use sunstar_base::settings::ClusterSettings;
 use sunstar_cli::failure::Failure;
-use sunstar_remote::asking::answer_of;
-use sunstar_remote::http;
+use sunstar_remote::asking::Pauses;
 use sunstar_remote::master::Master;
 
+use super::allotment::{self, Owner, Rooms};
 use super::progress::{note, size};
 
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long nodes that have just started may take to tell each other their memory.
+const REPORT_TIME: Duration = Duration::from_secs(6);
 
 /// Eviction begins this part below a node's `--memory`.
 const EVICTION_PART: u64 = 16;
@@ -66,19 +67,20 @@ impl Limits {
     }
 
     /// Checks that a node with `memory` keeps all of `needed` bytes, or as a cache nearly all. No policy evicts
-    /// `lasting` bytes of them. Returns whether keys may be evicted while they are loaded.
+    /// `lasting` bytes of them. `warn` gets the warnings. Returns whether keys may be evicted while they are loaded.
     fn check(
         &self,
         node: NodeId,
         (needed, lasting): (u64, u64),
         memory: Option<u64>,
+        warn: fn(&str),
     ) -> Result<bool, Failure> {
         let excess = |limit: &str, room: u64| {
             let [needed, room] = distinct_sizes(needed, room);
             format!("the backup needs {needed} on {node}, {limit} {room}")
         };
         let refuse = |excess: String, remedy: &str| {
-            Err(Failure::failed(format!("{excess}, so the cluster is unchanged; {remedy}")))
+            Err(Failure::failed(format!("{excess}, so the cluster's data is unchanged; {remedy}")))
         };
         let is_large = |room: u64| needed > room + room / OVERSHOOT_PART;
         if let Some(memory) = memory.filter(|&it| it < needed) {
@@ -101,13 +103,13 @@ impl Limits {
                 return refuse(excess, remedy);
             }
             if !evicts {
-                note(&format!("warning: {excess}: writes will be refused"));
+                warn(&format!("warning: {excess}: writes will be refused"));
             } else if !may_evict {
                 warning = Some(format!("{excess}: some keys will be evicted"));
             }
         }
         if let Some(warning) = warning {
-            note(&format!("warning: {warning}"));
+            warn(&format!("warning: {warning}"));
         }
         Ok(may_evict)
     }
@@ -128,34 +130,74 @@ fn room(settings: &ClusterSettings, memory: Option<u64>) -> Option<u64> {
     limits.min().map(|it| it - it / SLACK_PART)
 }
 
-/// `slot_bytes`: what each of the 16,384 slots will take. `lasting_bytes`: how much of that the cluster's policy
-/// cannot evict, or nothing. Returns whether keys may be evicted while they are loaded.
-pub(super) fn check(
-    master: &Master,
-    slot_bytes: &[u64],
-    lasting_bytes: &[u64],
-    limits: &Limits,
-) -> Result<bool, Failure> {
-    let (view, mut may_evict) = (master.view()?, false);
-    let [status, overview] = ["/status", "/overview"].map(|path| {
-        let ask =
-            |address: &String| answer_of(address, http::get(address, path, ANSWER_TIMEOUT)).ok();
-        master.candidates().into_iter().find_map(ask).unwrap_or(Value::Null)
-    });
-    for node in view.nodes.iter().map(|it| it.node) {
-        let groups = view.groups.iter().filter(|group| group.members.contains(&node));
-        let slots = groups.flat_map(|group| &group.slots).flat_map(|&(first, last)| first..=last);
-        let sum = |bytes: &[u64]| -> u64 {
-            slots.clone().filter_map(|slot| bytes.get(usize::from(slot))).sum()
-        };
-        let needed = sum(slot_bytes);
-        let memory = memory_of(node, &status, &overview);
-        may_evict |= limits.check(node, (needed, sum(lasting_bytes)), memory)?;
-        if memory.is_none() && needed > 0 {
-            note(&format!("warning: {node} needs {}, and its memory is unknown", size(needed)));
+/// What a backup needs, and what the nodes have.
+pub(super) struct Capacity<'a> {
+    /// What each of the 16,384 slots will take.
+    pub(super) slot_bytes: &'a [u64],
+    /// How much of that the cluster's policy cannot evict, or nothing.
+    lasting_bytes: &'a [u64],
+    limits: &'a Limits,
+    /// Each node with its `--memory`, if that is known.
+    memories: Vec<(NodeId, Option<u64>)>,
+    /// The name of the cluster's layout before the restore.
+    pub(super) layout: String,
+}
+
+impl<'a> Capacity<'a> {
+    pub(super) fn read(
+        master: &Master,
+        slot_bytes: &'a [u64],
+        lasting_bytes: &'a [u64],
+        limits: &'a Limits,
+    ) -> Result<Self, Failure> {
+        let (nodes, total) = (master.view()?.nodes, slot_bytes.iter().sum::<u64>());
+        let mut pauses = Pauses::within(REPORT_TIME);
+        loop {
+            let [status, overview] =
+                ["/status", "/overview"].map(|path| master.get(path).unwrap_or(Value::Null));
+            let memories =
+                nodes.iter().map(|it| (it.node, memory_of(it.node, &status, &overview))).collect();
+            let layout = status["keys"]["layout"].as_str().unwrap_or_default().to_owned();
+            let capacity = Self { slot_bytes, lasting_bytes, limits, memories, layout };
+            let rooms = capacity.rooms();
+            let is_small = rooms.values().min().is_some_and(|&room| total < room / 2);
+            if rooms.len() == nodes.len() || is_small || !pauses.take_one() {
+                return Ok(capacity);
+            }
         }
     }
-    Ok(may_evict)
+
+    /// What each node whose memory is known can hold, both during the restore and after it.
+    pub(super) fn rooms(&self) -> Rooms {
+        let least = |&(node, memory): &(NodeId, Option<u64>)| {
+            let limits = [&self.limits.present, &self.limits.restored].map(|it| room(it, memory));
+            Some((node, limits.into_iter().flatten().fold(memory?, u64::min)))
+        };
+        self.memories.iter().filter_map(least).collect()
+    }
+
+    pub(super) fn fits(&self, owners: &[Owner]) -> bool {
+        self.judge(owners, |_| {}).is_ok()
+    }
+
+    /// Checks the cluster's present map. Returns whether keys may be evicted while they are loaded.
+    pub(super) fn check(&self, master: &Master) -> Result<bool, Failure> {
+        self.judge(&allotment::present(&master.view()?), note)
+    }
+
+    fn judge(&self, owners: &[Owner], note: fn(&str)) -> Result<bool, Failure> {
+        let mut may_evict = false;
+        for &(node, memory) in &self.memories {
+            let sum = |bytes| allotment::bytes_on(owners, node, bytes);
+            let needed = sum(self.slot_bytes);
+            may_evict |=
+                self.limits.check(node, (needed, sum(self.lasting_bytes)), memory, note)?;
+            if memory.is_none() && needed > 0 {
+                note(&format!("warning: {node} needs {}, and its memory is unknown", size(needed)));
+            }
+        }
+        Ok(may_evict)
+    }
 }
 
 /// The overview has all nodes that are up, but only from their first samples on.

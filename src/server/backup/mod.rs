@@ -6,6 +6,7 @@
 //!
 //! The crate `sunstar_backup` has the protocol and the format. Here are the sockets, files and clocks.
 
+mod allotment;
 mod arguments;
 mod capacity;
 mod choosing;
@@ -24,6 +25,7 @@ mod roster;
 mod scheduled;
 mod spool;
 mod spooling;
+mod spreading;
 mod store;
 mod summary;
 mod taking;

@@ -237,15 +237,37 @@ impl Unpacked {
     pub(super) fn for_each_slot(
         &mut self,
         doing: &str,
+        visit: impl FnMut(&SlotContent) -> Result<(), Failure>,
+    ) -> Result<Totals, Failure> {
+        self.rebuild(|step| step, doing, visit)
+    }
+
+    /// Rebuilds all slots in an order that fills all groups at the same pace. A cluster would otherwise move slots from its
+    /// first groups to those that are still empty.
+    pub(super) fn for_each_slot_scattered(
+        &mut self,
+        doing: &str,
+        visit: impl FnMut(&SlotContent) -> Result<(), Failure>,
+    ) -> Result<Totals, Failure> {
+        const { assert!(BUCKETS.is_power_of_two()) };
+        self.rebuild(|step| step.reverse_bits() >> (usize::BITS - BUCKETS.ilog2()), doing, visit)
+    }
+
+    fn rebuild(
+        &mut self,
+        bucket_at: fn(usize) -> usize,
+        doing: &str,
         mut visit: impl FnMut(&SlotContent) -> Result<(), Failure>,
     ) -> Result<Totals, Failure> {
         let (mut totals, mut ticker) = (Totals { keys: 0, digest: 0 }, Ticker::new());
-        for bucket in 0..BUCKETS {
+        let mut slots = 0;
+        for bucket in (0..BUCKETS).map(bucket_at) {
             for content in self.spool.rebuild(bucket)? {
                 visit(&content)?;
                 totals.keys += content.key_count();
                 totals.digest = totals.digest.wrapping_add(content.digest());
-                let (slots, keys) = (content.slot().number(), totals.keys);
+                slots += 1;
+                let keys = totals.keys;
                 ticker.tick(|| format!("{doing}: {slots} of {SLOT_COUNT} slots, {keys} keys"));
             }
         }

@@ -20,13 +20,13 @@ use sunstar_remote::asking::Pauses;
 use sunstar_remote::master::Master;
 use sunstar_remote::version;
 
-use super::capacity::Limits;
+use super::capacity::{Capacity, Limits};
 use super::dry_run::{self, DryRun};
 use super::links::Links;
 use super::progress::wall;
 use super::reading::{Choice, Unpacked};
 use super::summary::{Summary, describe};
-use super::{arguments, capacity, choosing, roster};
+use super::{arguments, choosing, roster, spreading};
 
 /// Follows the backup's ID in the marker if it was chosen as a schedule's newest. The same command then goes on with that
 /// backup, even if a newer one has appeared.
@@ -72,14 +72,16 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     } else {
         Vec::new()
     };
-    let may_evict = capacity::check(&master, &slot_bytes, &lasting, &limits)?;
+    let capacity = Capacity::read(&master, &slot_bytes, &lasting, &limits)?;
+    spreading::spread(&master, &capacity, arguments::timeout(matches))?;
+    let may_evict = capacity.check(&master)?;
     let mut target = Target { may_evict, ..Target::survey(&master)? };
     if !replaces {
         target.check_unused(Some(&id))?;
     }
     target.make_room(&hashes, &cut, &id)?;
-    let totals =
-        backup.for_each_slot("restoring", |content| target.load(content, &cut, Some(&id)))?;
+    let totals = backup
+        .for_each_slot_scattered("restoring", |content| target.load(content, &cut, Some(&id)))?;
     target.settle(0)?;
     let evicted = if may_evict || Limits::read(matches, &master, None)?.evicts() {
         Target::survey(&master)?.count_evicted(&mut backup, &hashes, &id)?
