@@ -5,11 +5,10 @@ use std::path::PathBuf;
 
 use sunstar_admin::Archiver;
 use sunstar_base::{ClusterId, ClusterVersion, Micros, NodeId};
-use sunstar_peering::Founding;
+use sunstar_peering::{FirstLanes, Founding};
 use sunstar_placement::{Choices, NodeInfo, ShardMap};
 
 use super::exporting::Exporter;
-use super::first_lanes::FirstLanes;
 use super::reloading::Reloader;
 use super::security::Security;
 

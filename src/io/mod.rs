@@ -21,7 +21,6 @@ mod config;
 mod data_dir;
 mod disk;
 mod exporting;
-mod first_lanes;
 mod node;
 mod reloading;
 mod ring;
@@ -36,7 +35,6 @@ pub use data_dir::{
 };
 pub use disk::{read_end_mark, segment_of, snapshot_of};
 pub use exporting::Exporter;
-pub use first_lanes::FirstLanes;
 pub use node::{DiskProfile, Finding, Grade, check_machine};
 pub use node::{
     OfflineNode, PreflightError, RecoverQuorumError, RunError, on_hangup, preflight,
@@ -48,7 +46,7 @@ pub use sunstar_admin::{
     Archiver, GroupReplacement, MemberIdentity, ROUTES, Replacement, ReplacementStep, Roster,
     Route, Source, Unchanged, UserOperation, parsers,
 };
-pub use sunstar_peering::{Founders, Founding, InitialState};
+pub use sunstar_peering::{FirstLanes, Founders, Founding, InitialState};
 pub use sunstar_reactor::{CommandId, NotACommandId};
 pub use sunstar_resp::checked_setting;
 

@@ -4,7 +4,7 @@
 //!
 //! | file | decides |
 //! |---|---|
-//! | `bootstrap.rs`, `identity.rs` | to which cluster a node with an empty data directory belongs |
+//! | `bootstrap.rs`, `identity.rs`, `first_lanes.rs` | to which cluster a node with an empty data directory belongs |
 //! | `handshake.rs` | whether a greeting is acceptable |
 //! | `machine/greetings.rs` | what greetings hold, and how they are answered |
 //! | `machine/links.rs` | when the one-way links between cores are made, and what waits for them |
@@ -18,6 +18,7 @@ mod call;
 mod clock_offset;
 mod deadlines;
 mod detector;
+mod first_lanes;
 mod handshake;
 mod identity;
 mod incarnations;
@@ -30,6 +31,7 @@ pub use call::Call;
 pub use clock_offset::{ClockOffset, clocks_apart};
 pub use deadlines::Deadlines;
 pub use detector::{Detector, Wish, silence_max};
+pub use first_lanes::FirstLanes;
 pub use handshake::{check_batch, check_request};
 pub use identity::Founders;
 pub use incarnations::{Incarnations, Known, OtherIncarnation, REFUSED_FOR, REFUSED_MAX};

@@ -5,8 +5,9 @@
 //! `schema/superblock.md`.
 
 use sunstar_base::{ClusterId, NodeId};
-use sunstar_peering::Founders;
 use sunstar_placement::REPLICAS;
+
+use crate::identity::Founders;
 
 /// The lanes with which a cluster may have begun.
 #[derive(Clone, Debug, Default)]
