@@ -9,6 +9,7 @@ const BY_CRATE: &[&[&str]] = &[
     sunstar_client::PLANTED_BUGS,
     sunstar_txn::PLANTED_BUGS,
     sunstar_resp::PLANTED_BUGS,
+    sunstar_peering::PLANTED_BUGS,
 ];
 
 /// The name of each bug, once, crate by crate.

@@ -36,6 +36,8 @@ const FOR_THE_SIMULATOR: &[&str] = &[
     "ReadOvertakesWrite",
     "ChangesStayOnCore",
     "PipelinePassesHold",
+    "RetiredFounderBegins",
+    "StrangerStopsCluster",
 ];
 
 /// Mistakes that take whole reactors, and which of their tests run first.

@@ -8,6 +8,7 @@ mod digests;
 mod dormancy;
 mod greetings;
 mod links;
+mod rivals;
 #[cfg(test)]
 mod tests;
 
@@ -23,10 +24,11 @@ use sunstar_wire::frame::Frame;
 use self::digests::{Digests, PONG_BODY_MAX};
 use self::dormancy::Dormancy;
 use self::links::Link;
+use crate::bootstrap::Founding;
 use crate::clock_offset::ClockOffset;
+use crate::clones::Clones;
 use crate::deadlines::Deadlines;
 use crate::detector::Detector;
-use crate::identity::Founders;
 use crate::incarnations::Incarnations;
 use crate::output::{Dial, Ending, Inbound, Output};
 use crate::registry::{Registry, Store};
@@ -36,8 +38,8 @@ use crate::registry::{Registry, Store};
 pub struct Settings {
     /// Its cluster.
     pub cluster: ClusterId,
-    /// The cluster's name and first nodes, if this data directory took part in the founding.
-    pub founders: Option<Founders>,
+    /// The founding settings, if this data directory took part in the founding.
+    pub founding: Option<Founding>,
     /// Its node.
     pub node: NodeId,
     /// The node's data directory.
@@ -106,6 +108,10 @@ pub struct Peering<S> {
     registry: Registry,
     /// On core 0: a rival was reported, and no node is admitted any more.
     has_rival: bool,
+    /// On core 0: the nodes of other clusters that were found to be no rivals.
+    foreign: Vec<(ClusterId, NodeId)>,
+    /// Used on core 0.
+    clones: Clones<S>,
     outputs: VecDeque<Output<S>>,
 }
 
@@ -160,6 +166,8 @@ impl<S: Copy + Ord> Peering<S> {
             digests: Digests::default(),
             registry: Registry::new(incarnations),
             has_rival: false,
+            foreign: Vec::new(),
+            clones: Clones::new(),
             outputs: VecDeque::new(),
         };
         peering.adopt_map(now, map);
@@ -218,8 +226,10 @@ impl<S: Copy + Ord> Peering<S> {
 
     /// A connection has ended. Unknown sockets are ignored.
     pub fn closed(&mut self, now: Time, socket: S) {
-        if let Some(dial) = self.roles.remove(&socket).and_then(Role::dial) {
-            self.call_ended(now, dial);
+        match self.roles.remove(&socket) {
+            Some(Role::Calling(dial) | Role::Answered(dial)) => self.call_ended(now, dial),
+            Some(Role::DetectorIn(node)) => self.clones.forget(node),
+            _ => {}
         }
     }
 

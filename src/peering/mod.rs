@@ -7,6 +7,8 @@
 //! | `bootstrap.rs`, `identity.rs`, `first_lanes.rs` | to which cluster a node with an empty data directory belongs |
 //! | `handshake.rs` | whether a greeting is acceptable |
 //! | `machine/greetings.rs` | what greetings hold, and how they are answered |
+//! | `machine/rivals.rs` | whether a founder yields to another cluster |
+//! | `clones.rs` | whether two processes run as one node |
 //! | `machine/links.rs` | when the one-way links between cores are made, and what waits for them |
 //! | `machine/detection.rs`, `detector.rs` | when a node is up or down |
 //! | `machine/dormancy.rs` | when a node of a large cluster is not watched |
@@ -16,6 +18,7 @@
 mod bootstrap;
 mod call;
 mod clock_offset;
+mod clones;
 mod deadlines;
 mod detector;
 mod first_lanes;
@@ -24,9 +27,10 @@ mod identity;
 mod incarnations;
 mod machine;
 mod output;
+mod planted;
 mod registry;
 
-pub use bootstrap::{Bootstrap, Founding, InitialState, Origin, OtherGroups};
+pub use bootstrap::{Blueprint, Bootstrap, Founding, Home, InitialState, Origin, OtherSetting};
 pub use call::Call;
 pub use clock_offset::{ClockOffset, clocks_apart};
 pub use deadlines::Deadlines;
@@ -37,4 +41,6 @@ pub use identity::Founders;
 pub use incarnations::{Incarnations, Known, OtherIncarnation, REFUSED_FOR, REFUSED_MAX};
 pub use machine::{PeerNode, Peering, Settings};
 pub use output::{Dial, Ending, Inbound, News, Output, Reached, Rival};
+#[doc(hidden)]
+pub use planted::PLANTED_BUGS;
 pub use registry::{NoRoom, Store};

@@ -26,13 +26,13 @@ pub enum Output<S> {
     Rival(Rival),
 }
 
-/// Another cluster with the same founding settings, which knows this node as a member.
+/// Another cluster with the same founding settings, which has or had this node as a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Rival {
     /// The other cluster.
     pub cluster: ClusterId,
-    /// Its node that has called.
+    /// Its node that has called or answered.
     pub caller: NodeId,
     /// This node's groups have other founders, and it has met none of them. So it has acknowledged nothing.
     pub is_unformed: bool,

@@ -414,7 +414,7 @@ fn peering_settings(config: &ReactorConfig) -> sunstar_peering::Settings {
         election_timeout,
         resp_address,
         plain_address: None,
-        founders: None,
+        founding: None,
         encode_map,
     }
 }

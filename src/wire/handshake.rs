@@ -102,6 +102,8 @@ pub struct PeerHelloReply {
     pub plain_address: Option<String>,
     /// In the answer to an inquiry: the sender has met a data directory of the inquirer.
     pub has_met: bool,
+    /// In the answer to an inquiry: the sender's data directory came after the first start.
+    pub came_later: bool,
 }
 
 /// The failure detector's question; its answer bears the same number.
@@ -283,6 +285,7 @@ impl PeerHelloReply {
             resp_address: self.resp_address.as_deref().map(|text| body.create_string(text)),
             plain_address: self.plain_address.as_deref().map(|text| body.create_string(text)),
             has_met: self.has_met,
+            came_later: self.came_later,
         };
         let root = schema::PeerHelloReply::create(body, &args);
         encoder.finish(FrameKind::PeerHelloReply, root, out);
@@ -306,6 +309,7 @@ impl PeerHelloReply {
             resp_address: reply.resp_address().map(str::to_owned),
             plain_address: reply.plain_address().map(str::to_owned),
             has_met: reply.has_met(),
+            came_later: reply.came_later(),
         })
     }
 }

@@ -244,6 +244,7 @@ fn sample_handshakes() -> Vec<AlignedBuf> {
         resp_address: Some("host:6379".to_owned()),
         plain_address: Some("host:6380".to_owned()),
         has_met: true,
+        came_later: true,
     };
     let replaced = vec![Replaced { node, incarnation, generation: 1 }];
     let ping = Ping { number: 8, replaced, ..Ping::default() };

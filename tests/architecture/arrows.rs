@@ -7,7 +7,10 @@ use crate::source::{Named, SourceFile, folder_of_crate, named_paths, repository}
 /// A module and the modules it may import. Whatever is absent is forbidden.
 const ARROWS: &[(&str, &[&str])] = &[
     ("released", &["base", "txn"]),
-    ("planted", &["base", "wal", "reactor", "merge", "store", "kv", "client", "txn", "resp"]),
+    (
+        "planted",
+        &["base", "wal", "reactor", "merge", "store", "kv", "client", "txn", "resp", "peering"],
+    ),
     (
         "server",
         &[

@@ -160,15 +160,11 @@ fn founders_that_are_all_wiped_form_no_group_again() {
         node.config_mut().listen_at_first_start();
     }
     cluster.nodes()[..2].iter_mut().for_each(Node::start);
-    let has_replicas = |node: &&Node| {
+    for node in &cluster.all()[..2] {
         assert_eq!(identity(node), identity(&cluster.all()[2]));
         let status = node.status().expect("it runs");
-        let is_idle = status.groups().iter().all(|it| it.doubt.is_some() && it.term == 0);
-        assert!(is_idle && !node.is_ready(), "{status:?}");
-        !status.groups().is_empty()
-    };
-    // A founder that hears the other one before `n3` begins replicas in doubt. They wait for those of the other, which has none.
-    assert!(cluster.all()[..2].iter().filter(has_replicas).count() < 2);
+        assert!(status.groups().is_empty() && !node.is_ready(), "{status:?}");
+    }
 }
 
 #[test]

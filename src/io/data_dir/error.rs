@@ -123,9 +123,9 @@ pub enum DataDirError {
     /// Another cluster with the same founding settings knows the node as its member.
     #[error(
         "this node serves nothing: its cluster was founded on an empty data directory, but {rival}, has the same \
-         name and first nodes, and knows this node as a member. To return to that cluster, move the data directory \
-         aside and start again; writes that were acknowledged here stay behind. To keep this one, stop all nodes \
-         of the other and delete `{}`", path.display()
+         name and first nodes, and has had this node as a member. To return to that cluster, move the data directory \
+         aside and start again; writes that were acknowledged here stay behind. To keep this one, delete `{}` \
+         and start with --initial-cluster-state existing", path.display()
     )]
     Rival {
         /// The file that records the other cluster.

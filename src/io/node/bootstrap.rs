@@ -10,9 +10,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use sunstar_base::limits::{HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX};
-use sunstar_base::{AlignedBuf, ClusterId, Incarnation, NodeId};
-use sunstar_peering::{Bootstrap, Founding, InitialState, Origin};
-use sunstar_placement::ShardMap;
+use sunstar_base::{AlignedBuf, Incarnation, NodeId};
+use sunstar_peering::{Blueprint, Bootstrap, Founding, Home, InitialState, Origin};
 use sunstar_reactor::map_bytes::decode_map;
 use sunstar_tls::{HANDSHAKE_BYTE, Stream};
 use sunstar_wire::WireError;
@@ -37,18 +36,7 @@ const CALLS_MAX: usize = 64;
 
 enum Event {
     Called(PeerHello),
-    Answered(NodeId, Result<PeerHelloReply, String>),
-}
-
-impl Event {
-    /// The node that has spoken, and its cluster.
-    const fn speaker(&self) -> Option<(NodeId, ClusterId)> {
-        match self {
-            Self::Called(hello) => Some((hello.node, hello.cluster)),
-            Self::Answered(_, Ok(reply)) => Some((reply.node, reply.cluster)),
-            Self::Answered(_, Err(_)) => None,
-        }
-    }
+    Answered(NodeId, String, Result<PeerHelloReply, String>),
 }
 
 /// The settings with which the node is to find its cluster; `None` if its data directory says all
@@ -75,17 +63,14 @@ pub(super) fn wanted(
 /// If the cluster does not fit the settings, or the system refuses a thread.
 pub(super) fn run(
     mut config: NodeConfig,
-    mut founding: Founding,
+    founding: Founding,
     peer_port: &TcpListener,
     (starting, clock): (&Starting, Clock),
 ) -> Result<NodeConfig, RunError> {
-    let begin = |config: &NodeConfig, founding| {
-        let listed = config.shard_map.nodes.iter().map(|node| (node.id, node.peer_address.clone()));
-        Bootstrap::new(clock.now(), config.node, listed, founding, config.election_timeout)
-    };
-    let mut bootstrap = begin(&config, founding);
-    // The number of lanes is known once a node of the cluster was heard.
-    let mut lanes = None;
+    let listed = config.shard_map.nodes.iter().map(|node| (node.id, node.peer_address.clone()));
+    let lanes = config.first_lanes.clone();
+    let mut bootstrap =
+        Bootstrap::new(clock.now(), config.node, listed, founding, lanes, config.election_timeout);
     let ((report, events), mut calls) = (channel(), Vec::new());
     tracing::info!(node = %config.node, "the data directory names no cluster: looking for one");
     loop {
@@ -98,87 +83,46 @@ pub(super) fn run(
             threads::spawn("inquiry", move || {
                 let reply = greet(&address, &inquiry, &security);
                 let reply = reply.map_err(|error| format!("{address}: {error}"));
-                _ = report.send(Event::Answered(inquiry.wanted_node, reply));
+                _ = report.send(Event::Answered(inquiry.wanted_node, address, reply));
             })?;
         }
         for event in events.recv_timeout(TICK).into_iter().chain(events.try_iter()) {
-            if lanes.is_none()
-                && let Some(heard) = lanes_heard(&config, &event)?
-            {
-                lanes = Some(heard);
-                let founders =
-                    config.first_lanes.founders(heard).expect("an identity has named them");
-                // No caller has fitted so far, so the answers that are still to come are from listed nodes.
-                if std::mem::replace(&mut founding.founders, founders) != founders {
-                    bootstrap = begin(&config, founding);
-                }
-            }
             match event {
                 Event::Called(hello) => bootstrap.called(clock.now(), hello),
-                Event::Answered(node, reply) => bootstrap.answered(clock.now(), node, reply),
+                Event::Answered(node, address, reply) => {
+                    bootstrap.answered(clock.now(), node, &address, reply);
+                }
             }
         }
         if let Some(origin) = bootstrap.origin()? {
-            return with_origin(config, (founding, lanes), origin);
+            return with_origin(config, &bootstrap, origin);
         }
         starting.seeks_cluster(bootstrap.obstacle());
     }
 }
 
-/// The lanes of this node's cluster, if `event` comes from one of its nodes.
-///
-/// # Errors
-/// If this node was given another number of lanes.
-fn lanes_heard(config: &NodeConfig, event: &Event) -> Result<Option<u16>, RunError> {
-    let Some((node, cluster)) = event.speaker() else { return Ok(None) };
-    match (config.first_lanes.of(cluster), config.first_lanes.asked) {
-        (Some(theirs), Some(ours)) if theirs != ours => {
-            Err(RunError::OtherLanes { node, theirs, ours })
-        }
-        (heard, _) => Ok(heard),
-    }
-}
-
-/// Completes `config` for the cluster that was found or founded. `lanes`: the number that a node of
-/// the cluster has reported.
+/// Completes `config` for the cluster that was found or founded.
 fn with_origin(
     config: NodeConfig,
-    (founding, lanes): (Founding, Option<u16>),
+    bootstrap: &Bootstrap,
     origin: Origin,
 ) -> Result<NodeConfig, RunError> {
-    let first_map = |groups| {
-        let map =
-            ShardMap::initial(config.shard_map.nodes.clone(), groups).map_err(io::Error::other)?;
-        map.with_lanes(lanes.or(config.first_lanes.asked).unwrap_or(1)).map_err(io::Error::other)
+    if matches!(origin, Origin::Member(..)) {
+        let node = config.node;
+        tracing::warn!(
+            "the cluster knows {node} by another data directory. If that one is lost, let this one in with \
+             `sunstar ctl member replace {node}`, or wait for --replace-after"
+        );
+    }
+    let random = u32::try_from(random()? >> 32).expect("half of the bits");
+    let blueprint = Blueprint {
+        nodes: config.shard_map.nodes.clone(),
+        groups: config.groups,
+        random: config.version_max.rules().draws_identity().then_some(random),
     };
-    let (cluster, groups, shard_map) = match origin {
-        Origin::Founder if config.version_max.rules().draws_identity() => {
-            let random = u32::try_from(random()? >> 32).expect("half of the bits");
-            (
-                founding.founders.drawn(config.groups, random),
-                config.groups,
-                first_map(config.groups)?,
-            )
-        }
-        // An older release must be able to take this node's place.
-        Origin::Founder => {
-            (founding.founders.derived(config.groups), config.groups, first_map(config.groups)?)
-        }
-        Origin::FirstStart(cluster, groups) => {
-            // A directory that is marked as having joined later stays so.
-            (cluster, if config.groups == 0 { 0 } else { groups }, first_map(groups)?)
-        }
-        Origin::Member(cluster, map) => {
-            let node = config.node;
-            tracing::warn!(
-                "the cluster knows {node} by another data directory. If that one is lost, let this one in with \
-                 `sunstar ctl member replace {node}`, or wait for --replace-after"
-            );
-            (cluster, 0, decode_map(&map).map_err(io::Error::other)?)
-        }
-    };
-    let founding = config.founding.map(|given| Founding { founders: founding.founders, ..given });
-    Ok(NodeConfig { cluster, founding, shard_map, groups, ..config })
+    let Home { cluster, founding, groups, map, .. } =
+        bootstrap.home(origin, blueprint, decode_map).map_err(io::Error::other)?;
+    Ok(NodeConfig { cluster, founding: Some(founding), shard_map: map, groups, ..config })
 }
 
 /// Calls the cluster's founder while this node reads its disk, until the founder answers or the cores call it themselves.
@@ -299,7 +243,7 @@ fn read_frame<T>(
 
 #[cfg(test)]
 mod tests {
-    use sunstar_placement::NodeInfo;
+    use sunstar_placement::{NodeInfo, ShardMap};
 
     use super::*;
 

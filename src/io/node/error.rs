@@ -3,8 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
-use sunstar_base::{CoreId, NodeId};
-use sunstar_peering::OtherGroups;
+use sunstar_base::CoreId;
+use sunstar_peering::OtherSetting;
 use sunstar_reactor::RecoverError;
 
 use super::preflight::PreflightError;
@@ -42,22 +42,9 @@ pub enum RunError {
         /// The system's error.
         source: io::Error,
     },
-    /// The running cluster has another number of groups.
+    /// The running cluster began with another number of groups or lanes.
     #[error(transparent)]
-    OtherGroups(#[from] OtherGroups),
-    /// The running cluster began with another number of lanes.
-    #[error(
-        "{node} runs with --lanes {theirs}, which is fixed at a cluster's first start, and this node is to have \
-         {ours}: leave --lanes out, or set it to {theirs}"
-    )]
-    OtherLanes {
-        /// A node of the running cluster.
-        node: NodeId,
-        /// The running cluster's number of lanes.
-        theirs: u16,
-        /// The number of lanes that this node was given.
-        ours: u16,
-    },
+    OtherSetting(#[from] OtherSetting),
     /// The node had begun to found a cluster that exists already. Its data directory is empty again.
     #[error("the cluster exists already: start this node again")]
     StartOver,

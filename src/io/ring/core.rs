@@ -114,7 +114,7 @@ impl Core {
         let map = Rc::new(config.shard_map.clone());
         let settings = Settings {
             cluster: config.cluster,
-            founders: config.founding.filter(|_| config.groups > 0).map(|it| it.founders),
+            founding: config.founding.filter(|_| config.groups > 0),
             node: config.node,
             incarnation: node.superblock.incarnation,
             core: id,

@@ -8,8 +8,12 @@ const SECOND: Micros = Micros::from_secs(1);
 const N1: NodeId = NodeId(1);
 
 fn founders(count: u64) -> Founders {
+    lanes(count).founders(1).unwrap()
+}
+
+fn lanes(count: u64) -> FirstLanes {
     let nodes: Vec<_> = (1..=count).map(|id| (NodeId(id), "")).collect();
-    Founders::new("sunstar", &nodes)
+    FirstLanes::new("sunstar", &nodes, None)
 }
 
 /// One of `count` first nodes.
@@ -20,6 +24,7 @@ fn blank(node: NodeId, count: u64, state: InitialState, now: Time) -> Bootstrap 
         node,
         listed,
         Founding { founders: founders(count), groups: None, state },
+        lanes(count),
         SECOND,
     )
 }
@@ -28,11 +33,16 @@ fn blank(node: NodeId, count: u64, state: InitialState, now: Time) -> Bootstrap 
 fn decide(
     node: &mut Bootstrap,
     reply: impl Fn(NodeId) -> Option<PeerHelloReply>,
-) -> Result<Option<Origin>, OtherGroups> {
+) -> Result<Option<Origin>, OtherSetting> {
     for _ in 0..1_000 {
         let now = node.ticked_at + Micros::from_millis(10);
-        for (_, PeerHello { wanted_node, .. }) in node.tick(now) {
-            node.answered(now, wanted_node, reply(wanted_node).ok_or_else(|| "down".to_owned()));
+        for (address, PeerHello { wanted_node, .. }) in node.tick(now) {
+            node.answered(
+                now,
+                wanted_node,
+                &address,
+                reply(wanted_node).ok_or_else(|| "down".to_owned()),
+            );
         }
         if let Some(origin) = node.origin()? {
             return Ok(Some(origin));
@@ -77,9 +87,9 @@ fn one_node_that_has_met_it_outweighs_those_that_have_not() {
         decide(&mut blank(NodeId(2), 3, state, Time(0)), reply).unwrap()
     };
     for state in [InitialState::Auto, InitialState::New, InitialState::Existing] {
-        assert_eq!(origin(state, true), Some(Origin::Member(cluster, vec![7])));
+        assert_eq!(origin(state, true), Some(Origin::Member(cluster, Some(vec![7]))));
     }
-    assert_eq!(origin(InitialState::Auto, false), Some(Origin::FirstStart(cluster, 6)));
+    assert_eq!(origin(InitialState::Auto, false), Some(Origin::FirstStart(cluster)));
     assert_eq!(origin(InitialState::Existing, false), None);
 }
 
@@ -92,4 +102,56 @@ fn a_node_that_cannot_go_on_says_why() {
     let refused = decide(&mut node, |node| Some(runs(node, founders(2).drawn(6, 9), false)));
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains("n1 runs with --groups 6") && refused.contains("set it to 6"));
+}
+
+#[test]
+fn a_first_node_that_was_removed_begins_nothing_even_after_its_cluster_falls_silent() {
+    for (cluster, has_met) in [(founders(4).drawn(1, 9), false), (founders(4).derived(1), true)] {
+        for state in [InitialState::Auto, InitialState::New, InitialState::Existing] {
+            let mut node = blank(N1, 4, state, Time(0));
+            let removed = PeerHelloReply { map: None, ..runs(NodeId(4), cluster, has_met) };
+            assert_eq!(decide(&mut node, |_| Some(removed.clone())), Ok(None));
+            assert_eq!(decide(&mut node, |_| None), Ok(None));
+            assert!(node.obstacle().unwrap().contains("n1 was removed"));
+        }
+    }
+}
+
+#[test]
+fn an_older_release_that_sends_no_map_is_no_first_start_of_a_cluster_that_exists() {
+    let cluster = founders(3).derived(6);
+    let reply = |node| Some(PeerHelloReply { map: None, ..runs(node, cluster, false) });
+    let origin = |state| decide(&mut blank(N1, 3, state, Time(0)), reply).unwrap();
+    assert_eq!(origin(InitialState::Auto), Some(Origin::FirstStart(cluster)));
+    assert_eq!(origin(InitialState::Existing), Some(Origin::Member(cluster, None)));
+}
+
+#[test]
+fn a_disk_that_came_later_invites_nobody_to_a_first_start() {
+    let cluster = founders(3).drawn(6, 9);
+    let reply = |node| Some(PeerHelloReply { came_later: true, ..runs(node, cluster, false) });
+    assert_eq!(decide(&mut blank(N1, 3, InitialState::Auto, Time(0)), reply), Ok(None));
+}
+
+#[test]
+fn a_stray_node_does_not_lead_a_wiped_one_into_its_old_cluster() {
+    for count in [1, 3] {
+        let (old, new) = (founders(count).drawn(2, 8), founders(count).drawn(6, 9));
+        let cluster_of = |node| if node == NodeId(4) { old } else { new };
+        let mut wiped = blank(N1, count, InitialState::Existing, Time(0));
+        wiped.founding.groups = Some(6);
+        for node in [NodeId(4), NodeId(5)] {
+            let (cluster, address) = (cluster_of(node), Some(node.to_string()));
+            wiped.called(
+                Time(0),
+                PeerHello { cluster, node, wanted_node: N1, address, ..PeerHello::default() },
+            );
+        }
+        let mut origin = decide(&mut wiped, |node| Some(runs(node, cluster_of(node), true)));
+        if count == 1 {
+            assert!(origin == Ok(None) && wiped.obstacle().unwrap().contains("two clusters"));
+            origin = decide(&mut wiped, |node| (node != NodeId(4)).then(|| runs(node, new, true)));
+        }
+        assert_eq!(origin, Ok(Some(Origin::Member(new, Some(vec![7])))));
+    }
 }

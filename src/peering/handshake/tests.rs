@@ -45,6 +45,7 @@ fn reply() -> PeerHelloReply {
         resp_address: None,
         plain_address: None,
         has_met: false,
+        came_later: false,
     }
 }
 

@@ -120,6 +120,10 @@ impl<S: Copy + Ord> Peering<S> {
         {
             self.outputs.push_back(Output::MapTold(epoch, bytes));
         }
+        // A cluster that has removed this node never calls it, and shows itself only by its answer.
+        if reply.node == node {
+            self.check_cluster_of(node, reply.cluster);
+        }
         self.check_answer(node, &reply)?;
         let admitted = self.registry.admit(now, node, incarnation, store);
         admitted.map_err(|error| Ending::Refused(error.to_string()))?;
@@ -143,6 +147,12 @@ impl<S: Copy + Ord> Peering<S> {
         store: &mut dyn Store,
     ) -> Result<(), Ending> {
         let Ping { number, replaced, wants_digest, .. } = parse(FrameKind::Ping, frame)?;
+        if self.clones.pinged(from, socket) {
+            tracing::error!(
+                node = %from,
+                "two processes run as this node, on copies of one data directory, and writes can be lost: stop the copy"
+            );
+        }
         let digest = if wants_digest { self.digests.own.clone() } else { Vec::new() };
         self.send(socket, |bytes| {
             Ping { number, clock, digest, ..Ping::default() }.encode_pong(bytes);

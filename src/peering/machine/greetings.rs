@@ -9,7 +9,7 @@ use sunstar_wire::handshake::{
 
 use super::{Peering, Role, Settings};
 use crate::handshake::Local;
-use crate::output::{Dial, Ending, Inbound, Output, Rival};
+use crate::output::{Dial, Ending, Inbound, Output};
 use crate::registry::Store;
 
 impl<S: Copy + Ord> Peering<S> {
@@ -101,10 +101,7 @@ impl<S: Copy + Ord> Peering<S> {
         store: &mut dyn Store,
     ) -> Result<Option<Inbound>, Ending> {
         let hello = PeerHello::parse(frame)?;
-        if let Some(rival) = self.rival(&hello) {
-            self.has_rival = true;
-            self.outputs.push_back(Output::Rival(rival));
-        }
+        self.check_caller(&hello);
         let refusal = self.admit(now, &hello, store).err();
         let is_inquiry = hello.cluster == ClusterId(0);
         let gets_map =
@@ -119,6 +116,7 @@ impl<S: Copy + Ord> Peering<S> {
             refusal,
             map: gets_map.then(|| (self.map.epoch, (self.settings.encode_map)(&self.map))),
             has_met: is_inquiry && self.incarnations().known(hello.node).is_some(),
+            came_later: is_inquiry && self.settings.founding.is_none(),
             resp_address: self.settings.resp_address.clone(),
             plain_address: self.settings.plain_address.clone(),
         };
@@ -166,29 +164,5 @@ impl<S: Copy + Ord> Peering<S> {
         let is_removed =
             hello.cluster == self.settings.cluster && self.map.node(hello.node).is_none();
         is_removed && (1..self.map.epoch).contains(&hello.epoch)
-    }
-
-    /// The caller's cluster, if this node may have founded its own only because that one was out of reach.
-    fn rival(&self, hello: &PeerHello) -> Option<Rival> {
-        let Settings { cluster, node, .. } = self.settings;
-        let founders = self.settings.founders.filter(|_| hello.wanted_node == node)?;
-        let has_met_nobody = self.incarnations().is_empty();
-        let is_rival = if hello.cluster == cluster {
-            // Identities that are derived are equal. But nobody has a map that a node which is alone has not made.
-            has_met_nobody
-                && self.map.nodes.len() == 1
-                && hello.node != node
-                && hello.epoch >= self.map.epoch
-        } else {
-            // A caller under the ID of a node that was met is a disk from before the cluster was rebuilt. A cluster with
-            // a derived identity is the older one.
-            hello.cluster != ClusterId(0)
-                && self.incarnations().known(hello.node).is_none()
-                && founders.groups_of(hello.cluster).is_some()
-                && founders.have_drawn(cluster)
-        };
-        let has_founders = self.map.all_groups().all(|group| group.founders.len() > 1);
-        let is_unformed = has_founders && has_met_nobody;
-        is_rival.then_some(Rival { cluster: hello.cluster, caller: hello.node, is_unformed })
     }
 }

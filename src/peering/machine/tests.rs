@@ -7,6 +7,7 @@ use sunstar_wire::frame::trusted_frames;
 use super::links::QUEUED_MAX;
 use super::*;
 use crate::registry::tests::Disk;
+use crate::{Founders, InitialState};
 
 const START: Time = Time(7);
 const N2: PeerCore = PeerCore { node: NodeId(2), core: CoreId(0) };
@@ -37,7 +38,7 @@ fn map(nodes: &[u64], epoch: u64) -> Rc<ShardMap> {
 fn node(id: u64, incarnation: u64) -> Peering<u32> {
     let settings = Settings {
         cluster: ClusterId(7),
-        founders: None,
+        founding: None,
         node: NodeId(id),
         incarnation: Incarnation(incarnation),
         core: CoreId(0),
@@ -283,4 +284,22 @@ fn nobody_waits_for_a_digest_that_is_too_large_or_whose_node_is_down() {
 #[test]
 fn a_node_that_was_not_reached_yet_is_down_since_the_start() {
     assert_eq!(node(1, 1).nodes()[&N2.node].lost_at, START);
+}
+
+#[test]
+fn a_founder_yields_to_a_stranger_unless_its_cluster_is_declared_or_has_grown() {
+    let founders = Founders::new("sunstar", &[]);
+    let yields = |state, first_nodes: &[u64], has_met: bool| {
+        let [met, _] = Pair::met().nodes;
+        let mut founder = if has_met { met } else { node(1, 1) };
+        founder.map = map(first_nodes, 1);
+        founder.settings.cluster = founders.drawn(1, 9);
+        founder.settings.founding = Some(Founding { founders, groups: None, state });
+        founder.check_cluster_of(NodeId(4), founders.drawn(1, 8));
+        matches!(founder.poll(), Some(Output::Rival(_)))
+    };
+    assert!(yields(InitialState::Auto, &[1], false) && yields(InitialState::Auto, &[1, 2], true));
+    assert!(!yields(InitialState::Auto, &[1], true));
+    assert!(!yields(InitialState::Existing, &[1], false));
+    assert!(!yields(InitialState::Existing, &[1, 2], true));
 }

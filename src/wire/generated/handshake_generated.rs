@@ -807,6 +807,7 @@ impl<'a> PeerHelloReply<'a> {
   pub const VT_RESP_ADDRESS: ::flatbuffers::VOffsetT = 20;
   pub const VT_PLAIN_ADDRESS: ::flatbuffers::VOffsetT = 22;
   pub const VT_HAS_MET: ::flatbuffers::VOffsetT = 24;
+  pub const VT_CAME_LATER: ::flatbuffers::VOffsetT = 26;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -828,6 +829,7 @@ impl<'a> PeerHelloReply<'a> {
     if let Some(x) = args.refusal { builder.add_refusal(x); }
     builder.add_protocol(args.protocol);
     builder.add_smp(args.smp);
+    builder.add_came_later(args.came_later);
     builder.add_has_met(args.has_met);
     builder.finish()
   }
@@ -910,6 +912,13 @@ impl<'a> PeerHelloReply<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<bool>(PeerHelloReply::VT_HAS_MET, Some(false)).unwrap()}
   }
+  #[inline]
+  pub fn came_later(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(PeerHelloReply::VT_CAME_LATER, Some(false)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for PeerHelloReply<'_> {
@@ -929,6 +938,7 @@ impl ::flatbuffers::Verifiable for PeerHelloReply<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("resp_address", Self::VT_RESP_ADDRESS, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("plain_address", Self::VT_PLAIN_ADDRESS, false)?
      .visit_field::<bool>("has_met", Self::VT_HAS_MET, false)?
+     .visit_field::<bool>("came_later", Self::VT_CAME_LATER, false)?
      .finish();
     Ok(())
   }
@@ -945,6 +955,7 @@ pub struct PeerHelloReplyArgs<'a> {
     pub resp_address: Option<::flatbuffers::WIPOffset<&'a str>>,
     pub plain_address: Option<::flatbuffers::WIPOffset<&'a str>>,
     pub has_met: bool,
+    pub came_later: bool,
 }
 impl<'a> Default for PeerHelloReplyArgs<'a> {
   #[inline]
@@ -961,6 +972,7 @@ impl<'a> Default for PeerHelloReplyArgs<'a> {
       resp_address: None,
       plain_address: None,
       has_met: false,
+      came_later: false,
     }
   }
 }
@@ -1015,6 +1027,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> PeerHelloReplyBuilder<'a, 'b,
     self.fbb_.push_slot::<bool>(PeerHelloReply::VT_HAS_MET, has_met, false);
   }
   #[inline]
+  pub fn add_came_later(&mut self, came_later: bool) {
+    self.fbb_.push_slot::<bool>(PeerHelloReply::VT_CAME_LATER, came_later, false);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> PeerHelloReplyBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     PeerHelloReplyBuilder {
@@ -1043,6 +1059,7 @@ impl ::core::fmt::Debug for PeerHelloReply<'_> {
       ds.field("resp_address", &self.resp_address());
       ds.field("plain_address", &self.plain_address());
       ds.field("has_met", &self.has_met());
+      ds.field("came_later", &self.came_later());
       ds.finish()
   }
 }

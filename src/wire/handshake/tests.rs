@@ -40,6 +40,7 @@ fn hellos_arrive_as_they_were_sent() {
             resp_address: Some("host:6379".to_owned()),
             plain_address: Some("host:6380".to_owned()),
             has_met: random.bool(),
+            came_later: random.bool(),
         };
         let buffer = encoded(|out| reply.encode(out));
         assert_eq!(PeerHelloReply::parse(&sole_frame(&buffer)), Ok(reply.clone()));
@@ -124,6 +125,7 @@ fn the_bytes_are_those_written_down() {
         resp_address: None,
         plain_address: None,
         has_met: false,
+        came_later: false,
     };
     let replaced = vec![Replaced { node: NodeId(3), incarnation, generation: 1 }];
     let ping = Ping { number: 9, replaced, ..Ping::default() };

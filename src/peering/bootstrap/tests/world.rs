@@ -98,7 +98,11 @@ impl World {
             Some(directory) => {
                 let settings = Settings {
                     cluster: directory.cluster,
-                    founders: directory.is_founder.then_some(hash),
+                    founding: directory.is_founder.then_some(Founding {
+                        founders: hash,
+                        groups: None,
+                        state: self.state,
+                    }),
                     node: id(at),
                     incarnation: directory.incarnation,
                     core: CoreId(0),
@@ -175,12 +179,12 @@ impl World {
             Process::Seeking(bootstrap) => bootstrap.tick(now),
         };
         let ask = |(address, hello): (String, PeerHello)| {
-            (hello.wanted_node, self.inquire([at, position(&address)], &hello))
+            (hello.wanted_node, self.inquire([at, position(&address)], &hello), address)
         };
         let replies: Vec<_> = inquiries.into_iter().map(ask).collect();
         let Process::Seeking(bootstrap) = &mut self.machines[at].process else { unreachable!() };
-        for (node, reply) in replies {
-            bootstrap.answered(now, node, reply.ok_or_else(String::new));
+        for (node, reply, address) in replies {
+            bootstrap.answered(now, node, &address, reply.ok_or_else(String::new));
         }
         match bootstrap.origin().unwrap() {
             None => {}
@@ -196,7 +200,7 @@ impl World {
                 let cluster = self.hash().drawn(1, self.random.u32(..));
                 self.format(at, cluster, true);
             }
-            Some(Origin::FirstStart(cluster, _)) => self.format(at, cluster, true),
+            Some(Origin::FirstStart(cluster)) => self.format(at, cluster, true),
             Some(Origin::Member(cluster, _)) => {
                 self.seen[0] += 1;
                 self.format(at, cluster, false);
