@@ -53,7 +53,7 @@ impl Local<'_> {
     /// Whether a client may stay.
     pub(super) fn judge_client(&self, hello: &ClientHello) -> Result<(), Refusal> {
         check_protocol(hello.protocol)?;
-        if hello.cluster == ClusterId(0) { Ok(()) } else { self.check_cluster(hello.cluster) }
+        if hello.cluster.accepts(self.cluster) { Ok(()) } else { self.check_cluster(hello.cluster) }
     }
 
     /// Whether another node may connect. Its incarnation is the registry's concern.

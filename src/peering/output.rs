@@ -38,6 +38,14 @@ pub struct Rival {
     pub is_unformed: bool,
 }
 
+impl Rival {
+    /// Whether the node may empty its data directory and look for its cluster again. `has_formatted`: this process has
+    /// formatted the directory. An older one could have lost its file of peers, and so is not known to be empty.
+    pub const fn allows_start_over(&self, has_formatted: bool) -> bool {
+        self.is_unformed && has_formatted
+    }
+}
+
 /// The purpose of an outgoing connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dial {

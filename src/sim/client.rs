@@ -24,7 +24,7 @@ use super::trials::Told;
 use super::verdict::Failure;
 use super::witness::Witness;
 use super::workload::{Chooser, Habits};
-use super::world::World;
+use super::world::{Happened, World};
 
 /// One client.
 #[derive(Debug)]
@@ -138,25 +138,19 @@ impl Client {
         self.core.shut_down(now);
     }
 
-    /// A connection stands.
-    pub(super) fn on_connected(&mut self, connection: ConnectionId, now: Time) {
-        self.core.handle_connected(own(connection), now);
-    }
-
-    /// Bytes came.
-    pub(super) fn on_bytes(&mut self, connection: ConnectionId, bytes: &[u8], now: Time) {
-        self.core.handle_bytes(own(connection), bytes, now);
-    }
-
-    /// A connection is gone.
-    pub(super) fn on_closed(&mut self, connection: ConnectionId, now: Time) {
-        self.connections.remove(&own(connection));
-        self.core.handle_closed(own(connection), now);
-    }
-
-    /// Time passed.
-    pub(super) fn on_timer(&mut self, now: Time) {
-        self.core.handle_timeout(now);
+    /// Takes in what has happened to one of its connections, or to its timer.
+    pub(super) fn handle(&mut self, happened: &Happened, now: Time) {
+        match *happened {
+            Happened::Timer { .. } => self.core.handle_timeout(now),
+            Happened::Connected { connection } => self.core.handle_connected(own(connection), now),
+            Happened::Received { connection, ref bytes } => {
+                self.core.handle_bytes(own(connection), bytes, now);
+            }
+            Happened::Closed { connection } => {
+                self.connections.remove(&own(connection));
+                self.core.handle_closed(own(connection), now);
+            }
+        }
     }
 
     /// Begins one command.

@@ -403,6 +403,15 @@ impl Disk {
         files
     }
 
+    /// A copy of all files, without the writes that are under way.
+    pub(super) fn copy(&self) -> Files {
+        let copy =
+            |core: &CoreFiles| CoreFiles { volume: core.volume.clone(), ..CoreFiles::default() };
+        let layouts =
+            self.layouts.iter().map(|(&layout, cores)| (layout, cores.iter().map(copy).collect()));
+        Files { root: self.root.clone(), layouts: layouts.collect(), layout: self.layout }
+    }
+
     /// Nothing completes, or all goes on.
     pub fn hold(&mut self, held: bool) {
         self.held = held;

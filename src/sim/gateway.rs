@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 
 use sunstar_acl::{Guard, Policy};
-use sunstar_base::{CoreId, Freshness, Micros, Time};
+use sunstar_base::{CoreId, Freshness, Micros, NodeId, Time};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::{Input, ReactorConfig};
 use sunstar_resp::{
@@ -39,10 +39,11 @@ pub(super) struct Gateways {
 }
 
 impl Gateways {
-    /// The gateway of the core with this configuration.
+    /// The gateway of the core with this configuration, on the machine `host`.
     pub(super) fn open(
         self,
         config: &ReactorConfig,
+        host: NodeId,
         map: Rc<ShardMap>,
         now: Time,
     ) -> Transport<Wire> {
@@ -50,7 +51,7 @@ impl Gateways {
         let settings = Settings {
             core: core.0,
             smp,
-            client_address: Port::Client.of(node),
+            client_address: Port::Client.of(host),
             listeners: vec![ADDRESS],
             forward: self.forward,
             timeout: self.patience,

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use sunstar_base::{ClusterId, CoreId, Incarnation, Micros, NodeId, Time};
-use sunstar_peering::{Known, Peering};
+use sunstar_peering::{Founding, Known, Peering};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::map_bytes::encode_map;
 use sunstar_reactor::{AdminAnswer, Input, Offline, Reactor, ReactorConfig, RecoverError};
@@ -17,17 +17,20 @@ use super::network::Delivery;
 use super::packet::{Packet, Port};
 use super::peers::stored;
 use super::process::{Core, Process};
+use super::seeker::Seeker;
 use super::shape::Shape;
 use super::surroundings::Surroundings;
 use super::turn::{Reach, Turned};
 
-/// The cluster's name.
-const CLUSTER: ClusterId = ClusterId(0x5075_a235);
+/// The cluster of a world's first nodes.
+pub(super) const CLUSTER: ClusterId = ClusterId(0x5075_a235);
 
 /// A machine.
 #[derive(Debug)]
 pub(super) struct Node {
+    /// The number in the machine's addresses. Outside `lives` it is also the node's name.
     pub(super) id: NodeId,
+    pub(super) identity: Identity,
     pub(super) clock: NodeClock,
     pub(super) disk: Disk,
     /// What it goes by as long as its disk keeps no later one: of the first start, or what it was told when
@@ -42,6 +45,8 @@ pub(super) struct Node {
     /// Whether the machine has power.
     powered: bool,
     pub(super) process: Option<Process>,
+    /// A process that has not found its cluster yet, in the place of `process`.
+    pub(super) seeker: Option<Seeker>,
     /// What administrators are answered.
     pub(super) answers: Vec<AdminAnswer>,
     /// What it is to the cluster.
@@ -50,10 +55,20 @@ pub(super) struct Node {
     pub(super) memory_max: Option<u64>,
 }
 
+/// The node that a machine runs.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Identity {
+    pub(super) cluster: ClusterId,
+    pub(super) name: NodeId,
+    /// The founding settings, if `Bootstrap` has let this disk take part in a first start.
+    pub(super) founding: Option<Founding>,
+}
+
 /// A node's data directory while it is not mounted, with the first map that it had been given.
 #[derive(Debug)]
 pub(super) struct Unmounted {
     files: Files,
+    identity: Identity,
     first_map: ShardMap,
     was_told: bool,
 }
@@ -97,6 +112,8 @@ impl Node {
             dies_on_the_way: false,
             powered: true,
             process: None,
+            seeker: None,
+            identity: Identity { cluster: CLUSTER, name: id, founding: None },
             answers: Vec::new(),
             standing: Standing::Member,
             memory_max: None,
@@ -115,13 +132,14 @@ impl Node {
     pub(super) fn start(&mut self, out: &mut Surroundings, shape: &Shape) -> Result<(), Failure> {
         assert!(self.process.is_none(), "{} runs", self.id);
         let now = self.time(out);
-        let Start { superblock, map, cores, .. } = self.open_disk(shape)?;
+        let Start { superblock, map, cores, formatted, .. } = self.open_disk(shape)?;
         let (map, mut started) = (Rc::new(map), Vec::new());
         for (core, recovered) in (0..).map(CoreId).zip(cores) {
             let config = self.config(core, now, (shape, &map), &superblock);
             let peering =
-                Peering::new(now, peering_settings(&config), map.clone(), stored(&self.disk));
-            let transport = out.gateways.map(|gateways| gateways.open(&config, map.clone(), now));
+                Peering::new(now, peering_settings(self, &config), map.clone(), stored(&self.disk));
+            let transport =
+                out.gateways.map(|gateways| gateways.open(&config, self.id, map.clone(), now));
             let mut reactor = Reactor::new(now, config, recovered)?;
             reactor.set_limits(shape.limits);
             reactor.note_cpu_wait(shape.cpu_wait);
@@ -136,7 +154,8 @@ impl Node {
             out.network.lighten(out.now, self.id);
         }
         let life = out.next_life();
-        self.process = Some(Process::new(self.id, superblock.incarnation, life, started));
+        let process = Process::new(self.id, superblock.incarnation, life, started);
+        self.process.insert(process).has_formatted = formatted;
         out.trace.say(out.now, || format!("{} starts", self.id));
         out.plan_in(Micros(1), Event::Tick { node: self.id, life });
         Ok(())
@@ -155,8 +174,8 @@ impl Node {
 
     fn open_disk(&mut self, shape: &Shape) -> Result<Start, Refusal> {
         let settings = Settings {
-            cluster: CLUSTER,
-            node: self.id,
+            cluster: self.identity.cluster,
+            node: self.identity.name,
             map: &self.first_map,
             joins: self.was_told,
             smp: self.smp,
@@ -176,8 +195,8 @@ impl Node {
         let wall_offset = self.clock.wall_offset();
         let incarnation = superblock.incarnation;
         ReactorConfig {
-            cluster: CLUSTER,
-            node: self.id,
+            cluster: self.identity.cluster,
+            node: self.identity.name,
             incarnation,
             core,
             smp: superblock.smp,
@@ -264,16 +283,39 @@ impl Node {
         (self.first_map, self.was_told, self.standing) = (map, true, Standing::Member);
     }
 
+    /// Has the next start format the blank disk as this node, with this map.
+    pub(super) fn enrol(&mut self, identity: Identity, map: ShardMap) {
+        (self.identity, self.first_map, self.was_told) =
+            (identity, map, identity.founding.is_none());
+    }
+
+    /// A copy of its data directory, as a snapshot of the volume would have it.
+    pub(super) fn copy_disk(&self) -> Unmounted {
+        self.directory(self.disk.copy())
+    }
+
     /// Takes its data directory away, and leaves a blank one.
     pub(super) fn unmount(&mut self) -> Unmounted {
         let files = self.disk.mount(Files::default());
-        Unmounted { files, first_map: self.first_map.clone(), was_told: self.was_told }
+        self.directory(files)
+    }
+
+    fn directory(&self, files: Files) -> Unmounted {
+        Unmounted {
+            files,
+            identity: self.identity,
+            first_map: self.first_map.clone(),
+            was_told: self.was_told,
+        }
     }
 
     /// Gives it that directory back. The one that it had meanwhile is lost.
-    pub(super) fn remount(&mut self, Unmounted { files, first_map, was_told }: Unmounted) {
+    pub(super) fn remount(
+        &mut self,
+        Unmounted { files, identity, first_map, was_told }: Unmounted,
+    ) {
         self.disk.mount(files);
-        (self.first_map, self.was_told) = (first_map, was_told);
+        (self.identity, self.first_map, self.was_told) = (identity, first_map, was_told);
     }
 
     /// It was removed: its process ends, and there will be no other.
@@ -289,6 +331,9 @@ impl Node {
 
     /// Its process dies, if it runs. Returns whether it did.
     pub(super) fn kill(&mut self, out: &mut Surroundings) -> bool {
+        if let Some(seeker) = self.seeker.take() {
+            seeker.end(out);
+        }
         let Some(process) = self.process.take() else { return false };
         self.disk.kill();
         for (wire, side) in process.all_wires() {
@@ -393,6 +438,9 @@ impl Node {
         if !self.powered {
             return out.network.darken(wire, side);
         }
+        if let Some(seeker) = &mut self.seeker {
+            return seeker.receive(out, wire, side, &packet);
+        }
         let Some(process) = &mut self.process else { return out.close(wire, side) };
         if let Packet::Call(port) = packet {
             process.accept(out, wire, port);
@@ -402,9 +450,9 @@ impl Node {
     }
 }
 
-fn peering_settings(config: &ReactorConfig) -> sunstar_peering::Settings {
+fn peering_settings(machine: &Node, config: &ReactorConfig) -> sunstar_peering::Settings {
     let ReactorConfig { cluster, node, incarnation, core, smp, election_timeout, .. } = *config;
-    let resp_address = Some(Port::Redis.of(node));
+    let resp_address = Some(Port::Redis.of(machine.id));
     sunstar_peering::Settings {
         cluster,
         node,
@@ -414,7 +462,7 @@ fn peering_settings(config: &ReactorConfig) -> sunstar_peering::Settings {
         election_timeout,
         resp_address,
         plain_address: None,
-        founding: None,
+        founding: machine.identity.founding,
         encode_map,
     }
 }

@@ -46,7 +46,7 @@ impl Process {
                 Output::MapTold(epoch, bytes) => {
                     self.core(core).step(now, Input::MapTold { epoch, bytes: &bytes });
                 }
-                Output::Rival(rival) => panic!("{me}: there is one cluster, and no {rival:?}"),
+                Output::Rival(rival) => self.rival = Some(rival),
             }
         }
     }

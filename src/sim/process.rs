@@ -4,7 +4,7 @@
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, Incarnation, Micros, NodeId, Time};
-use sunstar_peering::{Deadlines, Peering};
+use sunstar_peering::{Deadlines, Peering, Rival};
 use sunstar_reactor::{Input, Reactor};
 use sunstar_resp::Transport;
 
@@ -42,6 +42,10 @@ pub(super) struct Process {
     /// Too much waits between its cores: none is given a client's command for another.
     pub(super) mesh_full: bool,
     pub(super) sent: Sent,
+    /// This process has formatted its disk.
+    pub(super) has_formatted: bool,
+    /// The other cluster to which this process must yield.
+    pub(super) rival: Option<Rival>,
 }
 
 /// One core.
@@ -84,6 +88,8 @@ impl Process {
             leaving: false,
             mesh_full: false,
             sent: Sent::default(),
+            has_formatted: false,
+            rival: None,
         }
     }
 

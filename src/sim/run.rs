@@ -33,7 +33,7 @@ use sunstar_history::Outcome;
 use self::spreading::Spreading;
 use self::supervision::Supervision;
 use self::trials::{TAGS, Tester};
-use super::client::{Client, Records, owner};
+use super::client::{Client, Records};
 use super::faults::{Fault, Tally};
 use super::plan::Plan;
 use super::redis::{Bank, Collections, Leavers, Ledger, RedisClient, Relay, Samplers, Scripts};
@@ -65,6 +65,9 @@ pub struct Watch<'a> {
 /// If what is simulated panics: its own asserts are part of what is checked. Whoever calls this catches it.
 pub fn run(seed: u64, limits: &Limits, watch: &mut Watch<'_>) -> Report {
     sunstar_lua::close_interpreters();
+    if limits.lives {
+        return crate::lives::run(seed, limits, watch);
+    }
     let limits = &Limits { siege: limits.siege.map(|kind| kind.of(seed)), ..limits.clone() };
     let mut plan = limits.siege.map_or_else(|| Plan::of(seed), |kind| Plan::of_siege(seed, kind));
     if let Some(changes) = limits.map_changes {
@@ -243,7 +246,7 @@ impl<'a, 'b> Run<'a, 'b> {
                     self.tell();
                 }
                 if let Some(happened) = happened {
-                    self.handle(happened)?;
+                    self.handle(&happened)?;
                 }
                 if let Some(besieger) = &mut self.besieger {
                     besieger.go_on(&mut self.world);
@@ -260,23 +263,13 @@ impl<'a, 'b> Run<'a, 'b> {
         Ok(())
     }
 
-    fn handle(&mut self, happened: Happened) -> Result<(), Failure> {
+    fn handle(&mut self, happened: &Happened) -> Result<(), Failure> {
         let now = self.world.now();
-        let number = match &happened {
-            Happened::Timer { client } => *client,
-            Happened::Connected { connection }
-            | Happened::Received { connection, .. }
-            | Happened::Closed { connection } => owner(*connection),
-        };
+        let number = happened.client();
         let Some(client) = self.clients.get_mut(&number) else {
-            return self.handle_redis(number, &happened);
+            return self.handle_redis(number, happened);
         };
-        match happened {
-            Happened::Timer { .. } => client.on_timer(now),
-            Happened::Connected { connection } => client.on_connected(connection, now),
-            Happened::Received { connection, bytes } => client.on_bytes(connection, &bytes, now),
-            Happened::Closed { connection } => client.on_closed(connection, now),
-        }
+        client.handle(happened, now);
         if client.has_ended(now) {
             self.end_client(number);
             return Ok(());

@@ -12,6 +12,7 @@ use super::siege::Siege;
 ///
 /// A run with the same seed and the same limits is the same run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a field of `--limits`")]
 pub struct Limits {
     /// No fault begins later than this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -31,6 +32,9 @@ pub struct Limits {
     /// Six nodes in three zones repair and balance by themselves.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub supervised: bool,
+    /// Two clusters go through what operators do over the years, in the place of a storm.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lives: bool,
     /// Faults go on until so many changes of the shard map are made, and are those that matter to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub map_changes: Option<u64>,
@@ -117,6 +121,9 @@ impl fmt::Display for Limits {
         }
         if self.sparse {
             parts.push("sparse".to_owned());
+        }
+        if self.lives {
+            parts.push("lives".to_owned());
         }
         if self.supervised {
             parts.push("supervised".to_owned());

@@ -9,10 +9,11 @@
 use std::rc::Rc;
 
 use sunstar_base::collections::VecMap;
-use sunstar_base::{ClusterVersion, ConnectionId, Micros, NodeId, Time};
+use sunstar_base::{ClusterId, ClusterVersion, ConnectionId, Micros, NodeId, Time};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::Input;
 
+use super::client::owner;
 use super::clock::NodeClock;
 use super::event::Event;
 use super::faults::{Fault, Tally};
@@ -21,7 +22,7 @@ use super::illness::Ward;
 use super::invariants::Invariants;
 use super::letter::Letter;
 use super::network::{CLIENTS, Delivery, Network, Side, Wire};
-use super::node::{Node, Standing};
+use super::node::{CLUSTER, Node, Standing};
 use super::packet::Packet;
 use super::shape::Shape;
 use super::siege::Victims;
@@ -42,6 +43,8 @@ pub struct World {
     /// When each client wants to be woken.
     timers: VecMap<u64, Time>,
     pub(super) invariants: Invariants,
+    /// The invariants of the clusters that nodes have founded themselves (`lives`).
+    founded: VecMap<ClusterId, Invariants>,
     /// Faults done to it; the network keeps its own account.
     pub(super) tally: Tally,
     /// What goes wrong by itself, and how often.
@@ -82,6 +85,16 @@ pub enum Happened {
 }
 
 impl Happened {
+    /// The number of the client that is to be told.
+    pub(super) const fn client(&self) -> u64 {
+        match *self {
+            Self::Connected { connection }
+            | Self::Received { connection, .. }
+            | Self::Closed { connection } => owner(connection),
+            Self::Timer { client } => client,
+        }
+    }
+
     pub(super) const fn connection(&self) -> Option<ConnectionId> {
         match *self {
             Self::Connected { connection }
@@ -121,6 +134,7 @@ impl World {
             connections,
             timers,
             invariants,
+            founded: VecMap::new(),
             tally,
             swarm,
             ward,
@@ -262,7 +276,11 @@ impl World {
                 let node = self.nodes.get_mut(&place.node).expect("a node's place");
                 let turned = node.turn(&mut self.out, place.life, place.core);
                 if turned != Turned::Nothing {
-                    self.invariants.observe(&mut self.out, node, place.core);
+                    let invariants = match node.identity.cluster {
+                        CLUSTER => &mut self.invariants,
+                        cluster => self.founded.entry(cluster).or_default(),
+                    };
+                    invariants.observe(&mut self.out, node, place.core);
                 }
                 if turned == Turned::Died {
                     node.kill(&mut self.out);

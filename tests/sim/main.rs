@@ -1,6 +1,7 @@
 //! Whole worlds: that what ships works in them, and that faults happen and matter.
 
 mod large;
+mod lives;
 mod spreading;
 mod supervision;
 

@@ -41,9 +41,8 @@ impl Core {
     }
 
     /// Gives up a cluster that was probably founded by mistake. Only the operator can give up data.
-    fn yield_to(&self, Rival { cluster, caller, is_unformed, .. }: Rival) {
-        // The file of peers could have been lost before this start, so only a directory that is new is known to be empty.
-        if is_unformed && self.node.is_first_start {
+    fn yield_to(&self, rival @ Rival { cluster, caller, .. }: Rival) {
+        if rival.allows_start_over(self.node.is_first_start) {
             let cluster = format!("{:016x}", cluster.0);
             tracing::warn!(cluster, %caller, "the cluster exists already: this node starts over as its member");
             return self.node.start_over();

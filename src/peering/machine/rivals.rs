@@ -38,8 +38,7 @@ impl<S: Copy + Ord> Peering<S> {
 
     /// Yields or warns if `node`, which has called or answered, belongs to another cluster.
     pub(super) fn check_cluster_of(&mut self, node: NodeId, cluster: ClusterId) {
-        let is_foreign = cluster != self.settings.cluster && cluster != ClusterId(0);
-        if !is_foreign || self.foreign.contains(&(cluster, node)) {
+        if cluster.accepts(self.settings.cluster) || self.foreign.contains(&(cluster, node)) {
             return;
         }
         if self.is_rival(node, cluster) {

@@ -52,6 +52,9 @@ pub(crate) struct Arguments {
     /// sessions, quorum, loss, or any (the seed chooses).
     #[arg(long, value_name = "FAULT", value_parser = siege, conflicts_with = "map_changes")]
     siege: Option<Siege>,
+    /// Instead of a storm, two clusters on one pool of addresses gain, retire and revive nodes, and disks lose data.
+    #[arg(long, conflicts_with_all = ["map_changes", "siege"])]
+    lives: bool,
     /// Runs each seed once instead of twice: without checking that both runs are the same.
     #[arg(long)]
     pub(crate) once: bool,
@@ -85,6 +88,7 @@ impl Arguments {
         Limits {
             map_changes: self.map_changes.or(limits.map_changes),
             siege: self.siege.or(limits.siege),
+            lives: self.lives || limits.lives,
             ..limits
         }
     }

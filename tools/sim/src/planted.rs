@@ -77,7 +77,8 @@ fn hunt_one(name: &str) -> io::Result<Hunt> {
     let mut found = None;
     let mut fitting = (0..).filter(|&seed| !ACROSS_GROUPS.contains(&name) || crosses_groups(seed));
     while found.is_none() && (elapsed(begun) < PATIENCE || seeds < SEEDS) {
-        let limits = Limits { siege: siege(name), ..Limits::default() };
+        let limits =
+            Limits { siege: siege(name), lives: IN_LIVES.contains(&name), ..Limits::default() };
         let order =
             Order { seed: fitting.next().expect("there is no last one"), limits, twice: false };
         if let Report { failure: Some(failure), .. } = worker.run(&order)?
@@ -126,6 +127,14 @@ impl std::fmt::Display for Hunt {
         elsewhere.map_or(Ok(()), |why| write!(f, " ({why})"))
     }
 }
+
+/// The mistakes that only the life of a cluster can show.
+const IN_LIVES: &[&str] = &[
+    "RetiredFounderBegins",
+    "StrangerStopsCluster",
+    "TailLossUnnoticed",
+    "IdleGroupBlocksReadiness",
+];
 
 /// The mistakes that only a seed with transactions across groups can show.
 const ACROSS_GROUPS: &[&str] = &[

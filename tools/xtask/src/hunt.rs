@@ -18,6 +18,7 @@ pub(crate) const STEPS: &[Step] = &[
     Step::new("starts", "Many starts of a node, of which none may hang", starts).with_weight(1),
     Step::new("nemesis", "Random faults against real nodes; needs root", nemesis).with_weight(2),
     Step::new("sieges", "Fresh simulated clusters under a lasting fault", sieges).with_weight(2),
+    Step::new("lives", "Fresh lives of two simulated clusters", lives).with_weight(3),
     Step::new("fresh-seeds", "Fresh simulated clusters under storms", seeds).with_weight(9),
 ];
 
@@ -84,6 +85,10 @@ fn nemesis(context: &Context) -> Result<()> {
 /// Any 51 seeds in a row have every kind of siege.
 fn sieges(context: &Context) -> Result<()> {
     simulate(context, 51, &["--siege", "any"])
+}
+
+fn lives(context: &Context) -> Result<()> {
+    simulate(context, 48, &["--lives"])
 }
 
 fn seeds(context: &Context) -> Result<()> {

@@ -1,0 +1,241 @@
+//! Lives: what operators do to two clusters over the years, on one pool of addresses.
+//!
+//! A storm harms one cluster quickly and at random. A life is a sequence of `episodes`: nodes join, retire, boot again
+//! with their old flags, lose their disks or go back to a copy, and a cluster is rebuilt. Nodes find their cluster by
+//! the server's own `Bootstrap`, and both clusters number their nodes from 1.
+//!
+//! Each episode harms at most a minority of every group that has keys. So a life demands that:
+//!
+//! - no acknowledged write is lost, and no client is answered by another cluster or by a group that began again
+//!   (`clients`);
+//! - no member stops, and after each episode every member is ready, has caught up and serves all keys (`health`).
+//!
+//! Deliberately absent: the admin port. `operator` gives the reactors the requests that `ctl` and `--join` would send.
+
+mod clients;
+mod episodes;
+mod health;
+mod hosts;
+mod operator;
+
+use std::collections::BTreeMap;
+
+use fastrand::Rng;
+use sunstar_base::collections::VecMap;
+use sunstar_base::{ClusterId, Micros, NodeId, Time};
+use sunstar_peering::InitialState;
+
+use self::clients::Clients;
+use crate::gateway::Gateways;
+use crate::node::{Standing, Unmounted};
+use crate::run::{Seen, Watch};
+use crate::shape::Shape;
+use crate::verdict::{Failure, Limits, Report};
+use crate::world::World;
+
+/// The machines that the clusters share.
+const HOSTS: usize = 12;
+
+/// The episodes of one life.
+const EPISODES: usize = 8;
+
+/// How often the operator and the clients act.
+const ROUND: Micros = Micros::from_millis(50);
+
+/// The longest that the operator waits for anything.
+const PATIENCE: Micros = Micros::from_secs(60);
+
+/// The timer of the rounds, among those of clients.
+const ROUND_TIMER: u64 = 0;
+
+/// A machine, by the number in its addresses.
+type Host = NodeId;
+
+/// A node as its operator has configured it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Instance {
+    /// The position of its cluster in `Story::clusters`.
+    cluster: usize,
+    name: NodeId,
+    host: Host,
+}
+
+/// What the operator knows of a cluster.
+#[derive(Debug, Default)]
+struct Cluster {
+    identity: ClusterId,
+    /// The nodes of `--initial-nodes`.
+    first_nodes: Vec<Instance>,
+    /// The members' `--initial-cluster-state`.
+    state: InitialState,
+    /// The nodes that were added and not removed; none once the cluster is given up.
+    members: Vec<Instance>,
+    /// The highest node ID so far.
+    last_name: u64,
+}
+
+/// One seed's life.
+struct Story<'a, 'b> {
+    world: World,
+    watch: &'a mut Watch<'b>,
+    random: Rng,
+    clusters: Vec<Cluster>,
+    /// The node that is installed on each host in use. A node that is no member is a *stray*.
+    installed: VecMap<Host, Instance>,
+    /// Former members that are switched off, with their disks.
+    retired: Vec<(Instance, Unmounted)>,
+    /// Earlier copies of the members' present disks.
+    copies: Vec<(Instance, Unmounted)>,
+    /// When a member is to crash and start again, in the middle of a procedure.
+    crash: Option<(Time, Instance)>,
+    clients: Clients,
+    /// The number of the operator's last request.
+    ticket: u64,
+    /// What has happened, in order, each with its cluster.
+    events: Vec<(usize, &'static str)>,
+}
+
+/// Runs the life of `seed`, without the episodes that `limits` names.
+pub(super) fn run(seed: u64, limits: &Limits, watch: &mut Watch<'_>) -> Report {
+    let mut story = Story::new(seed, watch);
+    let failure = story.tell(limits).err();
+    let mut faults = BTreeMap::new();
+    for &(_, event) in &story.events {
+        *faults.entry(event.to_owned()).or_default() += 1;
+    }
+    let Shape { groups, gathers, lanes, .. } = story.world.shape;
+    let founders: Vec<usize> = story.clusters.iter().map(|it| it.first_nodes.len()).collect();
+    let simulated = Micros(story.world.now().0);
+    Report {
+        seed,
+        shape: format!(
+            "{founders:?} founders, {groups} groups, {lanes} lanes, gathered: {gathers}; {:?}",
+            story.events
+        ),
+        simulated,
+        stormy: simulated,
+        faults,
+        commands: story.clients.commands,
+        trace_hash: story.world.trace_hash(),
+        failure,
+        ..Report::default()
+    }
+}
+
+impl<'a, 'b> Story<'a, 'b> {
+    fn new(seed: u64, watch: &'a mut Watch<'b>) -> Self {
+        let mut random = Rng::with_seed(seed ^ 0x0073_746f_7279);
+        let gathers = random.bool();
+        let shape = Shape {
+            cores: (0..HOSTS).map(|_| 1 + u16::from(random.u8(..4) == 0)).collect(),
+            gathers,
+            lanes: 1 + u16::from(random.u8(..6) == 0),
+            ..Shape::small(HOSTS, if gathers { random.u32(3..=6) } else { random.u32(1..=3) })
+        };
+        let mut world = World::new(seed, shape);
+        world.out.gateways = Some(Gateways { forward: true, patience: Micros::from_secs(2) });
+        world.nodes.values_mut().for_each(|node| node.standing = Standing::Newcomer);
+        if watch.lines {
+            world.begin_trace();
+        }
+        let (clusters, installed, retired, copies, clients, events) = Default::default();
+        Self {
+            world,
+            watch,
+            random,
+            clusters,
+            installed,
+            retired,
+            copies,
+            clients,
+            crash: None,
+            ticket: 0,
+            events,
+        }
+    }
+
+    fn tell(&mut self, limits: &Limits) -> Result<(), Failure> {
+        for sizes in [[1, 3, 4, 5], [1, 1, 3, 4]] {
+            let mut hosts = self.free_hosts();
+            hosts.truncate(sizes[self.random.usize(..sizes.len())]);
+            self.found(&hosts)?;
+        }
+        for _ in 0..EPISODES {
+            self.play_episode(limits)?;
+        }
+        self.clients.check_histories(&mut self.world)
+    }
+
+    /// The clusters that were not given up.
+    fn live_clusters(&self) -> Vec<usize> {
+        (0..self.clusters.len()).filter(|&it| !self.clusters[it].members.is_empty()).collect()
+    }
+
+    fn members(&self, cluster: usize) -> Vec<Instance> {
+        self.clusters[cluster].members.clone()
+    }
+
+    fn is_member(&self, node: Instance) -> bool {
+        self.clusters[node.cluster].members.contains(&node)
+    }
+
+    fn note(&mut self, cluster: usize, event: &'static str) {
+        self.world.out.trace.say(self.world.out.now, || format!("cluster {cluster}: {event}"));
+        self.events.push((cluster, event));
+    }
+
+    fn wait(&mut self, millis: u64) -> Result<(), Failure> {
+        (0..Micros::from_millis(millis).0 / ROUND.0).try_for_each(|_| self.round())
+    }
+
+    /// Repeats `attempt` until it succeeds. If that takes too long, fails with `promise` and the last obstacle.
+    fn until<T>(
+        &mut self,
+        promise: &str,
+        mut attempt: impl FnMut(&mut Self) -> Result<T, String>,
+    ) -> Result<T, Failure> {
+        let deadline = self.world.now() + PATIENCE;
+        loop {
+            match attempt(self) {
+                Ok(value) => return Ok(value),
+                Err(_) if self.world.now() < deadline => self.wait(200)?,
+                Err(obstacle) => {
+                    let detail = format!("{obstacle}\n{}", self.describe());
+                    return Err(failure(&self.world, promise, detail));
+                }
+            }
+        }
+    }
+
+    fn round(&mut self) -> Result<(), Failure> {
+        let end = self.world.now() + ROUND;
+        self.world.set_timer(ROUND_TIMER, end);
+        while self.world.now() < end {
+            let happened = self.world.step();
+            for line in self.world.take_trace() {
+                (self.watch.see)(Seen::Line(line));
+            }
+            if let Some(happened) = happened {
+                self.clients.handle(happened, &mut self.world)?;
+            }
+        }
+        (self.watch.see)(Seen::Moment(Micros(end.0)));
+        if let Some((_, node)) = self.crash.take_if(|(at, _)| *at <= end)
+            && self.is_member(node)
+            && self.process(node).is_some()
+        {
+            self.note(node.cluster, "crash");
+            self.restart(node);
+        }
+        let installed: Vec<Instance> = self.installed.values().copied().collect();
+        installed.iter().try_for_each(|&node| self.supervise(node))?;
+        match self.random.choice(installed) {
+            Some(node) if self.random.bool() => self.clients.write(node, &mut self.world),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn failure(world: &World, what: &str, detail: String) -> Failure {
+    Failure { what: what.to_owned(), place: "a life".to_owned(), at: Micros(world.now().0), detail }
+}

@@ -1,0 +1,195 @@
+//! The clients of a life. They increment counters, which have the same names in all clusters.
+//!
+//! Redis clients go to any node that was ever configured for their cluster, strays included. Each cluster counts in
+//! bits of its own, so a reply shows which cluster gave it. Each cluster also has one native client for its whole life,
+//! which keeps the first nodes' addresses although other clusters come to use them.
+
+use fastrand::Rng;
+use sunstar_base::collections::{VecMap, VecSet};
+use sunstar_base::{ConnectionId, Micros, Time};
+use sunstar_client::Options;
+use sunstar_history::{self as history, Operation};
+
+use super::{Host, Instance, failure};
+use crate::client::{Client, Records};
+use crate::packet::Port;
+use crate::verdict::{Commands, Failure};
+use crate::world::{Happened, World};
+
+/// The most clusters of a life, so that their counts fit one integer.
+pub(super) const CLUSTERS_MAX: usize = 4;
+const COUNT_BITS: usize = 15;
+
+/// The Redis clients' counters, one in each third of the slots.
+const KEYS: [&str; 3] = ["b", "c", "a"];
+
+/// How long a Redis client waits for its replies.
+const TIMEOUT: Micros = Micros::from_secs(3);
+
+#[derive(Default)]
+pub(super) struct Clients {
+    /// The clients' knowledge of each cluster, by its position.
+    clusters: Vec<Counters>,
+    pipelines: VecMap<ConnectionId, Pipeline>,
+    last_connection: u64,
+    /// The last answered pipeline of each host: when it was sent, and its error, if any.
+    answered: VecMap<Host, (Time, Option<String>)>,
+    /// Whether `write` does nothing.
+    pub(super) are_paused: bool,
+    /// What became of the Redis clients' commands.
+    pub(super) commands: Commands,
+}
+
+struct Counters {
+    /// How many increments of each key were sent.
+    sent: u64,
+    /// The counts that were acknowledged, for each key.
+    acknowledged: [VecSet<u64>; KEYS.len()],
+    native: Client,
+    records: Records,
+}
+
+/// One increment of each key, on a connection of its own.
+struct Pipeline {
+    node: Instance,
+    sent_at: Time,
+    /// The highest count of each key that was acknowledged before `sent_at`.
+    floors: [u64; KEYS.len()],
+    received: String,
+}
+
+impl Clients {
+    pub(super) fn add_cluster(&mut self, first_nodes: &[Instance], random: Rng) {
+        let addresses: Vec<String> =
+            first_nodes.iter().map(|it| it.info().client_address).collect();
+        let (number, never) = (self.clusters.len() as u64 + 1, Time(u64::MAX / 2));
+        let options = Options { operation_timeout: Micros::from_secs(60), ..Options::default() };
+        let native = Client::new(number, &addresses, options, random, never);
+        let (sent, acknowledged, records) = Default::default();
+        self.clusters.push(Counters { sent, acknowledged, native, records });
+    }
+
+    /// Writes through `node`, and through its cluster's native client if that is idle.
+    pub(super) fn write(&mut self, node: Instance, world: &mut World) -> Result<(), Failure> {
+        if self.are_paused {
+            return Ok(());
+        }
+        self.write_through(node, world);
+        let Counters { native, records, .. } = &mut self.clusters[node.cluster];
+        if native.outstanding().len() == 0 {
+            native.begin(b"native".to_vec(), Operation::Increment { delta: 1 }, world.now());
+        }
+        native.serve(None, world, records)
+    }
+
+    /// Sends a pipeline to `node`, unless one is in flight there.
+    pub(super) fn write_through(&mut self, node: Instance, world: &mut World) {
+        let open = self.pipelines.iter().find(|(_, it)| it.node.host == node.host);
+        if let Some((&connection, pipeline)) = open {
+            if world.now().since(pipeline.sent_at) < TIMEOUT {
+                return;
+            }
+            self.give_up(connection, world);
+        }
+        self.last_connection += 1;
+        let (connection, counters) =
+            (ConnectionId(self.last_connection), &mut self.clusters[node.cluster]);
+        counters.sent += 1;
+        let floors =
+            counters.acknowledged.each_ref().map(|it| it.iter().copied().max().unwrap_or(0));
+        self.pipelines.insert(
+            connection,
+            Pipeline { node, sent_at: world.now(), floors, received: String::new() },
+        );
+        world.connect(connection, &Port::Redis.of(node.host));
+        let lines = KEYS.map(|key| format!("INCRBY {key} {}\r\n", unit_of(node.cluster)));
+        world.send_intact(connection, lines.concat().as_bytes());
+    }
+
+    /// Checks that `node` has acknowledged a whole pipeline that was sent at `since` or later.
+    pub(super) fn check_served(&self, node: Instance, since: Time) -> Result<(), String> {
+        match self.answered.get(&node.host) {
+            Some((sent_at, None)) if *sent_at >= since => Ok(()),
+            last => Err(format!("{node:?} has last answered {last:?}")),
+        }
+    }
+
+    pub(super) fn handle(&mut self, happened: Happened, world: &mut World) -> Result<(), Failure> {
+        // Native clients are numbered from 1.
+        let number = usize::try_from(happened.client()).expect("a few clients");
+        if let Some(cluster) = number.checked_sub(1) {
+            let Counters { native, records, .. } = &mut self.clusters[cluster];
+            native.handle(&happened, world.now());
+            return native.serve(None, world, records);
+        }
+        match happened {
+            Happened::Received { connection, bytes } => {
+                let pipeline = self.pipelines.get_mut(&connection).expect("it is open");
+                pipeline.received += &String::from_utf8_lossy(&bytes);
+                if pipeline.received.matches('\n').count() == KEYS.len() {
+                    world.close(connection);
+                    let pipeline = self.pipelines.remove(&connection).expect("it is open");
+                    return self.check_replies(&pipeline, world);
+                }
+            }
+            Happened::Closed { connection } => self.give_up(connection, world),
+            Happened::Connected { .. } | Happened::Timer { .. } => {}
+        }
+        Ok(())
+    }
+
+    /// Ends the native clients, and checks that each has seen one linearizable counter.
+    pub(super) fn check_histories(&mut self, world: &mut World) -> Result<(), Failure> {
+        for Counters { native, mut records, .. } in self.clusters.drain(..) {
+            native.die(world, &mut records);
+            if let Some(finding) = history::check(&records).iter().find(|it| !it.is_clean()) {
+                return Err(failure(
+                    world,
+                    "a native client's history cannot be",
+                    finding.to_string(),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn give_up(&mut self, connection: ConnectionId, world: &mut World) {
+        world.close(connection);
+        self.pipelines.remove(&connection);
+        self.commands.unknown += KEYS.len() as u64;
+    }
+
+    fn check_replies(&mut self, pipeline: &Pipeline, world: &World) -> Result<(), Failure> {
+        let &Pipeline { node, sent_at, floors, .. } = pipeline;
+        let (counters, unit, mut error) =
+            (&mut self.clusters[node.cluster], unit_of(node.cluster), None);
+        for (key, reply) in pipeline.received.lines().enumerate() {
+            let Some(value) = reply.strip_prefix(':').and_then(|it| it.parse::<u64>().ok()) else {
+                self.commands.unknown += 1;
+                error = Some(reply.to_owned());
+                continue;
+            };
+            let count = value / unit;
+            let broken = if value % unit != 0 || count > counters.sent {
+                "a counter has writes that its cluster's clients never sent"
+            } else if count <= floors[key] || !counters.acknowledged[key].insert(count) {
+                "an acknowledged write is lost"
+            } else {
+                self.commands.applied += 1;
+                continue;
+            };
+            let detail = format!(
+                "{node:?} counts {count} ({value:#x}) for {}, after {}",
+                KEYS[key], floors[key]
+            );
+            return Err(failure(world, broken, detail));
+        }
+        self.answered.insert(node.host, (sent_at, error));
+        Ok(())
+    }
+}
+
+/// The amount by which a cluster's Redis clients increment.
+const fn unit_of(cluster: usize) -> u64 {
+    1 << (COUNT_BITS * cluster)
+}

@@ -1,0 +1,128 @@
+//! What a life demands of a cluster after each episode.
+
+use std::fmt::Write;
+
+use sunstar_placement::{GroupInfo, META, ShardMap};
+use sunstar_reactor::{GroupMembers, Reactor, ReplicaView};
+
+use super::{Instance, Story};
+use crate::process::Process;
+use crate::verdict::Failure;
+
+impl Story<'_, '_> {
+    /// Waits until the cluster is as its map says, and every member has caught up and serves.
+    pub(super) fn settle(&mut self, cluster: usize) -> Result<(), Failure> {
+        let groups =
+            self.until("a cluster does not come to rest", |story| story.groups_at_rest(cluster))?;
+        let members = self.members(cluster);
+        self.until("a replica does not catch up", |story| {
+            members.iter().try_for_each(|&node| story.check_caught_up(node, &groups))
+        })?;
+        self.demand_service(&members)
+    }
+
+    /// Waits until each of `nodes` is ready, and has acknowledged a new write of every key.
+    pub(super) fn demand_service(&mut self, nodes: &[Instance]) -> Result<(), Failure> {
+        self.until("a node does not become ready", |story| {
+            nodes.iter().try_for_each(|&node| {
+                let cores: Vec<&Reactor> = story.reactors(node).collect();
+                let unready = Reactor::unready_groups(&cores);
+                unready.is_empty().then_some(()).ok_or_else(|| format!("{node:?}: {unready:?}"))
+            })
+        })?;
+        let since = self.world.now();
+        self.until("a member does not serve", |story| {
+            let mut result = Ok(());
+            for &node in nodes {
+                if let Err(obstacle) = story.clients.check_served(node, since) {
+                    story.clients.write_through(node, &mut story.world);
+                    result = Err(obstacle);
+                }
+            }
+            result
+        })
+    }
+
+    /// The newest map that a running member has.
+    pub(super) fn map(&self, cluster: usize) -> Option<&ShardMap> {
+        let running = self.clusters[cluster].members.iter().filter_map(|&it| self.process(it));
+        running.map(|it| &**it.peering().map()).max_by_key(|map| map.epoch)
+    }
+
+    /// Each group's leader, and the members that it knows.
+    pub(super) fn groups(&self, cluster: usize) -> Result<Vec<(Instance, GroupMembers)>, String> {
+        let led_by =
+            |node| self.reactors(node).flat_map(Reactor::groups_led).map(move |it| (node, it));
+        let led: Vec<_> = self.members(cluster).into_iter().flat_map(led_by).collect();
+        let latest = |info: &GroupInfo| {
+            let latest = led.iter().filter(|it| it.1.group == info.id).max_by_key(|it| it.1.term);
+            latest.cloned().ok_or_else(|| format!("{} of cluster {cluster} has no leader", info.id))
+        };
+        self.map(cluster).ok_or("no member runs")?.all_groups().map(latest).collect()
+    }
+
+    /// Every installed node and its replicas, one a line.
+    pub(super) fn describe(&self) -> String {
+        let mut text = String::new();
+        for &node in self.installed.values() {
+            let waits =
+                self.world.nodes[&node.host].seeker.as_ref().and_then(|it| it.bootstrap.obstacle());
+            let (is_member, epoch) =
+                (self.is_member(node), self.process(node).map(|it| it.peering().map().epoch));
+            _ = writeln!(
+                text,
+                "{node:?}, member: {is_member}, epoch {epoch:?} {}",
+                waits.unwrap_or_default()
+            );
+            for replica in self.reactors(node).flat_map(Reactor::replicas) {
+                _ = writeln!(text, "  {replica:?}");
+            }
+        }
+        text
+    }
+
+    fn reactors(&self, node: Instance) -> impl Iterator<Item = &Reactor> {
+        self.process(node).into_iter().flat_map(Process::cores).map(|core| &core.reactor)
+    }
+
+    fn replica(&self, node: Instance, of: &GroupMembers) -> Option<ReplicaView> {
+        self.reactors(node).flat_map(Reactor::replicas).find(|it| it.group == of.group)
+    }
+
+    /// The groups' members, if all nodes reach each other and every group has followed the newest map.
+    fn groups_at_rest(&self, cluster: usize) -> Result<Vec<GroupMembers>, String> {
+        let map = self.map(cluster).ok_or("no member runs")?;
+        for node in self.members(cluster) {
+            let peering =
+                self.process(node).ok_or_else(|| format!("{node:?} does not run"))?.peering();
+            if let Some((peer, _)) = peering.nodes().iter().find(|(_, peer)| !peer.up) {
+                return Err(format!("{node:?} does not reach {peer}"));
+            }
+            if self.reactors(node).any(|it| it.map_epoch() < map.epoch || it.awaits_gathering()) {
+                return Err(format!("{node:?} lacks the newest map"));
+            }
+        }
+        let check = |(info, (leader, it)): (&GroupInfo, (Instance, GroupMembers))| {
+            let replica = self.replica(leader, &it).expect("it leads");
+            let has_slots = info.id == META
+                || info.id.lane() > 0
+                || replica.epoch == map.epoch && replica.arriving + replica.leaving == 0;
+            let has_voters = it.committed
+                && it.voters == info.members
+                && it.outgoing.is_empty()
+                && it.learners.is_empty();
+            if has_slots && has_voters { Ok(it) } else { Err(format!("{it:?} is to be {info:?}")) }
+        };
+        map.all_groups().zip(self.groups(cluster)?).map(check).collect()
+    }
+
+    fn check_caught_up(&self, node: Instance, groups: &[GroupMembers]) -> Result<(), String> {
+        let lags = |of: &&GroupMembers| {
+            of.voters.contains(&node.name)
+                && self
+                    .replica(node, of)
+                    .is_none_or(|it| !it.certain || it.commit_index < of.commit_index)
+        };
+        groups.iter().find(lags).map_or(Ok(()), |group| Err(format!("{node:?} in {group:?}")))
+    }
+}
