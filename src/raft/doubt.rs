@@ -21,6 +21,12 @@
 //! would need a majority of an earlier configuration, all of whom refuse who lacks the change that
 //! came after it; or one of a later configuration, whose making raised the term of voters surveyed here.)
 //!
+//! *Several in doubt.* Two voters that doubt their terms must not wait for each other. A voter that answers so is no
+//! candidate, so it has either won with the forgotten vote already, or never will. If it has won, a majority has stored
+//! that term. So this replica *excuses* such voters, and then surveys all others again. They must be a majority, which
+//! shares a voter with the winner's. This assumes that no vote stays in the network while both its sender and its
+//! receiver lose their disks and are repaired.
+//!
 //! *Entries.* A leader of the term so found holds everything that earlier leaders may commit, this
 //! replica's forgotten acknowledgements counted (leader completeness: it was elected before they were
 //! forgotten, or by a majority that did not need this replica), and all that it sent itself. Where its log
@@ -52,8 +58,8 @@
 //! `Stored::doubt`: the replica may have voted before that heartbeat, and forgets its doubt in a restart.
 //!
 //! # What it costs
-//! A group in which too few are certain has no leader. Two replicas that doubt their votes wait for
-//! each other; a member that is gone for good is waited for, until it is removed. Both are for an operator
+//! A group in which too few are certain has no leader. A member that is gone for good
+//! is waited for, until it is removed. Both are for an operator
 //! to decide on. The first start of a group takes all its voters, once; unless the host knows that this is it,
 //! as where a group joins a cluster that runs: then nobody doubts.
 //!
@@ -66,6 +72,7 @@ use sunstar_base::{Index, NodeId, Term, Time};
 
 use super::life::Life;
 use super::planted::Bug;
+use super::quorum;
 use super::role::Role;
 use super::timers::NEVER;
 use super::{MessageBody, Output, Raft};
@@ -96,6 +103,10 @@ pub(super) struct Doubting {
     certain: Vec<NodeId>,
     /// Voters that have answered and are blank.
     blank: Vec<NodeId>,
+    /// Voters that have answered and doubt their own terms.
+    uncertain: Vec<NodeId>,
+    /// Voters that had answered so before `request` was chosen. Their terms are not needed.
+    excused: Vec<NodeId>,
     /// Where the log must be once more. Counts in the term of the leader that said so.
     mark: Option<Mark>,
     /// The leader's term in which it was last asked for the mark.
@@ -135,6 +146,8 @@ impl Doubting {
             founders: Vec::new(),
             certain: Vec::new(),
             blank: Vec::new(),
+            uncertain: Vec::new(),
+            excused: Vec::new(),
             mark: None,
             asked_in: Term::default(),
             ask_at: now,
@@ -144,7 +157,12 @@ impl Doubting {
 
     fn note(&mut self, from: NodeId, standing: Standing) {
         let Standing { certain, blank, .. } = standing;
-        for (heard, says_so) in [(&mut self.certain, certain), (&mut self.blank, blank)] {
+        let lists = [
+            (&mut self.certain, certain),
+            (&mut self.uncertain, !certain),
+            (&mut self.blank, blank),
+        ];
+        for (heard, says_so) in lists {
             if says_so && !heard.contains(&from) {
                 heard.push(from);
             }
@@ -235,14 +253,39 @@ impl Raft {
             if let Some(leader) = self.leader() {
                 self.acknowledge(leader, matched, output);
             }
+        } else {
+            self.maybe_excuse_uncertain(now);
         }
+    }
+
+    /// Begins the survey again if only voters in doubt hold it up. Earlier answers do not count: they may be older than
+    /// an election that one of those voters won before it lost its disk.
+    fn maybe_excuse_uncertain(&mut self, now: Time) {
+        let Some(doubting) = &self.doubting else { return };
+        if self.has_mark() && !self.is_surveyed() && self.has_heard_all_but(&doubting.uncertain) {
+            let doubting = self.doubting.as_mut().expect("seen above");
+            doubting.excused.clone_from(&doubting.uncertain);
+            doubting.certain.clear();
+            doubting.request = doubting.request.wrapping_add(1).max(UNASKED + 1);
+            (doubting.mark, doubting.ask_at) = (None, now);
+        }
+    }
+
+    /// Whether a majority has answered with certain terms, and all other voters are among `exceptions`.
+    fn has_heard_all_but(&self, exceptions: &[NodeId]) -> bool {
+        let Some(Doubting { certain, .. }) = &self.doubting else { return true };
+        let members = self.membership.current();
+        members
+            .other_voters(self.config.node)
+            .all(|voter| certain.contains(&voter) || exceptions.contains(&voter))
+            && quorum::reached(members, |voter| certain.contains(&voter)) == Some(true)
     }
 
     /// Begins the survey again under a number that depends on what the first leader has said.
     fn renumber_survey(&mut self, now: Time) {
         let Some(life) = self.life.as_ref().filter(|_| self.leader().is_some()) else { return };
         if let Some(doubting) = self.doubting.as_mut().filter(|doubting| doubting.tentative) {
-            // Two founders that both missed the first election can end their doubt only by what they were told before it.
+            // A founder that has missed the first election still ends its doubt by what it was told before it.
             let (founders, blank) = (take(&mut doubting.founders), take(&mut doubting.blank));
             let anew = Doubting::new(now, doubting.doubt, life.survey_number());
             *doubting = Doubting { founders, blank, ..anew };
@@ -347,7 +390,9 @@ impl Raft {
     fn is_surveyed(&self) -> bool {
         let Some(doubting) = &self.doubting else { return true };
         let mut voters = self.membership.current().other_voters(self.config.node);
-        voters.all(|voter| doubting.has_heard(voter)) || self.config.has(Bug::DoubtNeedsNoSurvey)
+        voters.all(|voter| doubting.has_heard(voter))
+            || self.has_heard_all_but(&doubting.excused)
+            || self.config.has(Bug::DoubtNeedsNoSurvey)
     }
 
     /// Whether what is forgotten was said by another server than this one, of the same node's name.

@@ -6,6 +6,7 @@
 //!   with a climate of its own, checked after every step and for progress afterwards.
 //!   `SUNSTAR_RAFT_SEEDS=from..to cargo test --test raft storm` runs others than usual.
 //! - `defaults`: hosts that keep `RaftConfig::new` and start with the same seed and time in every life.
+//! - `losses`: several replicas in doubt at once, and disks that go back in time.
 //! - `paper`: what the Raft paper says, sentence by sentence.
 //! - `matrix`: scenarios of replication, each with and without drops, pre-vote, a shared failure
 //!   detector, and disks and state machines that take their time.
@@ -19,6 +20,7 @@ mod dependencies;
 mod disk;
 mod group;
 mod laws;
+mod losses;
 mod matrix;
 mod node;
 mod notation;

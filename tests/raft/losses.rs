@@ -1,0 +1,49 @@
+//! Several replicas in doubt at once, and disks that go back in time.
+
+use sunstar_base::NodeId;
+use sunstar_raft::{Configuration, Doubt, MessageBody};
+
+use crate::group::Group;
+use crate::world::World;
+
+/// Five blank founders, of which 1 to 3 have elected node 1. Nodes 4 and 5 got no answer to their surveys.
+fn two_of_five_in_doubt(plain: bool) -> Group {
+    let mut world = World::new(&Configuration::new((1..=5).map(NodeId)));
+    for at in 0..5 {
+        (world.nodes[at].plain, world.nodes[at].disk.doubt) = (plain, Some(Doubt::Blank));
+        world.start(at);
+    }
+    (0..5).for_each(|at| world.tick(at));
+    let mut group = Group { world };
+    for _ in 0..2 {
+        group.campaign(1);
+        group.settle_but(|it| it.to.0 > 3 && matches!(it.body, MessageBody::SurveyResponse { .. }));
+    }
+    assert_eq!((in_doubt(&group), group.commit(1)), (vec![4, 5], 1));
+    group
+}
+
+fn in_doubt(group: &Group) -> Vec<u64> {
+    (1..=5).filter(|&id| group.raft(id).doubt().is_some()).collect()
+}
+
+#[test]
+fn two_founders_that_missed_the_first_start_do_not_wait_for_each_other() {
+    for (plain, restarts) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut group = two_of_five_in_doubt(plain);
+        for id in (1..=5).filter(|_| restarts) {
+            group.crash(id);
+            group.restart(id);
+        }
+        group.run(10_000);
+        assert_eq!(in_doubt(&group), [0; 0]);
+    }
+}
+
+#[test]
+fn a_silent_voter_is_not_excused() {
+    let mut group = two_of_five_in_doubt(false);
+    group.isolate(5);
+    group.run(10_000);
+    assert_eq!(in_doubt(&group), [4, 5]);
+}
