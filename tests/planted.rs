@@ -38,6 +38,7 @@ const FOR_THE_SIMULATOR: &[&str] = &[
     "PipelinePassesHold",
     "RetiredFounderBegins",
     "StrangerStopsCluster",
+    "RollbackUnnoticed",
 ];
 
 /// Mistakes that take whole reactors, and which of their tests run first.

@@ -9,7 +9,7 @@ use sunstar_base::{Index, NodeId, Term, Time};
 
 use super::planted::Bug;
 use super::replication::hand_out;
-use super::role::Role;
+use super::role::{Follower, Role};
 use super::{Configuration, Entry, EntryKind, MessageBody, Output, Raft};
 
 impl Raft {
@@ -43,12 +43,17 @@ impl Raft {
             return self.acknowledge(from, committed, output);
         }
         if !self.log.matches(previous_index, previous_term) {
+            if (Index(1)..=self.follower().credited_index).contains(&previous_index) {
+                self.notice_loss(now);
+            }
             return self.reject(from, previous_index, previous_term, output);
         }
         let proven_index = previous_index.plus(entries.len() as u64);
         if !self.append_new(entries, output) {
             return;
         }
+        let follower = self.follower();
+        follower.proven_index = follower.proven_index.max(proven_index);
         let (term, last_term) = (self.hard_state.term, self.log.last_term());
         assert!(last_term <= term, "stores an entry of term {last_term} in {term}");
         // Not up to the log's end: beyond what this message proves, the rest of the log may be
@@ -76,9 +81,14 @@ impl Raft {
         if commit_index > self.log.last_index() {
             self.notice_loss(now);
         }
-        // The leader commits only what this replica has acknowledged; were that gone, nothing
-        // that is here instead may take its place. Nor while it may be gone.
-        if commit_index <= self.log.last_index() && !self.is_provisional() {
+        let follower = self.follower();
+        follower.credited_index = follower.credited_index.max(commit_index);
+        // The leader commits only what this replica has acknowledged. But a disk that has gone back may hold an earlier
+        // leader's entries in that place. A log that ends in this term has none of those.
+        let is_proven = commit_index <= follower.proven_index
+            || self.log.last_term() == self.hard_state.term
+            || self.config.has(Bug::HeartbeatCommitsUnproven);
+        if is_proven && commit_index <= self.log.last_index() && !self.is_provisional() {
             self.commit_to(commit_index, output);
         }
         let commit_index = self.log.commit_index();
@@ -110,6 +120,14 @@ impl Raft {
         }
         self.promise(now, from);
         true
+    }
+
+    /// The role of a replica for which `follow` has just succeeded.
+    fn follower(&mut self) -> &mut Follower {
+        let Role::Follower(follower) = &mut self.role else {
+            unreachable!("it follows the sender")
+        };
+        follower
     }
 
     /// Appends what is not here yet, replacing from the first entry on whose term conflicts. Returns

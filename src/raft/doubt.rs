@@ -53,9 +53,10 @@
 //! and is refused by those who committed it, this replica now among them.
 //!
 //! # A loss that the host did not report
-//! A heartbeat commits only what its receiver has acknowledged. A follower whose log is shorter has therefore lost its
-//! disk, and begins to doubt by itself, so that it is repaired. That limits the harm, but is no substitute for
-//! `Stored::doubt`: the replica may have voted before that heartbeat, and forgets its doubt in a restart.
+//! A disk can go back to an earlier copy, and nothing on it shows that. But a heartbeat commits only what its receiver
+//! has acknowledged. A follower whose log is shorter, or differs from the leader's within that part, begins to doubt by
+//! itself, so that the same leader repairs it. The host stores that doubt (`Raft::take_noticed_loss`). This limits the
+//! harm, but is no substitute for `Stored::doubt`: the replica may have voted before that heartbeat.
 //!
 //! # What it costs
 //! A group in which too few are certain has no leader. A member that is gone for good
@@ -92,6 +93,8 @@ pub enum Doubt {
 #[derive(Debug)]
 pub(super) struct Doubting {
     doubt: Doubt,
+    /// The replica has noticed the loss itself, and the host has not taken that news.
+    is_unreported: bool,
     /// The number of this life's question.
     request: u64,
     /// Whether `request` is to be replaced when a leader is first heard, because an earlier life may have used it (`life`).
@@ -142,6 +145,7 @@ impl Doubting {
         Self {
             doubt,
             request,
+            is_unreported: false,
             tentative: false,
             founders: Vec::new(),
             certain: Vec::new(),
@@ -195,13 +199,23 @@ impl Raft {
             Some(Doubting { tentative, founders, ..Doubting::new(now, doubt, request) });
     }
 
-    /// The leader holds an acknowledgement for entries that are not here. A host that tells incarnations apart finds
-    /// lost disks itself, and may have emptied this replica on purpose.
+    /// The leader holds an acknowledgement for entries that are not here.
     pub(super) fn notice_loss(&mut self, now: Time) {
-        let known = self.is_provisional() || self.config.incarnation.is_some();
-        if !known && !self.config.has(Bug::LossGoesUnnoticed) {
+        if !self.is_provisional() && !self.config.has(Bug::LossGoesUnnoticed) {
             self.begin_doubt(now, Doubt::Votes);
+            self.doubting.as_mut().expect("just begun").is_unreported = true;
         }
+    }
+
+    /// Returns the doubt that this replica has begun by itself, once: its leader has shown that the disk lacks entries
+    /// which were acknowledged.
+    ///
+    /// Call this with each output, and store the result as [`Stored::doubt`](super::Stored::doubt) after that output's
+    /// writes. Otherwise a restart during the repair lets the replica vote by a log that is too short.
+    #[inline]
+    pub fn take_noticed_loss(&mut self) -> Option<Doubt> {
+        let doubting = self.doubting.as_mut()?;
+        take(&mut doubting.is_unreported).then_some(doubting.doubt)
     }
 
     /// Whether answers are to be counted by nobody.
@@ -288,7 +302,7 @@ impl Raft {
             // A founder that has missed the first election still ends its doubt by what it was told before it.
             let (founders, blank) = (take(&mut doubting.founders), take(&mut doubting.blank));
             let anew = Doubting::new(now, doubting.doubt, life.survey_number());
-            *doubting = Doubting { founders, blank, ..anew };
+            *doubting = Doubting { is_unreported: doubting.is_unreported, founders, blank, ..anew };
         }
     }
 

@@ -37,6 +37,10 @@ pub(super) struct Follower {
     /// When to stand for election unless something happens first. While the leader is known to be
     /// alive it may lie in the past (`Raft::is_content`).
     pub(super) election_at: Time,
+    /// How far an append of this leader has shown the log to equal the leader's.
+    pub(super) proven_index: Index,
+    /// The highest commit index in this leader's heartbeats. The leader holds this replica's acknowledgement of it.
+    pub(super) credited_index: Index,
     /// Reads that wait for the leader's answer.
     pub(super) reads: ForwardedReads,
     /// Who has what of the leader's log; nothing where the leader alone counts.
@@ -85,6 +89,8 @@ impl Follower {
             leader_life: None,
             doubts: false,
             searched_at: None,
+            proven_index: Index::ZERO,
+            credited_index: Index::ZERO,
             election_at: now,
             reads: ForwardedReads::default(),
             copies: Copies::default(),

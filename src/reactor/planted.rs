@@ -21,6 +21,8 @@ sunstar_base::planted_bugs! {
     AnyIncarnationCounts,
     /// A replica with a blank disk is sure that it never voted.
     BlankDiskVotes,
+    /// A follower ignores that its leader remembers more acknowledgements than its disk has.
+    RollbackUnnoticed,
     /// A waiting client is given the answer to another leader's entry in the place of its own.
     SettledByIndex,
     /// A deposed leader tells clients that the entries which it proposed will not be applied.

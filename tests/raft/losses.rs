@@ -1,9 +1,11 @@
 //! Several replicas in doubt at once, and disks that go back in time.
 
-use sunstar_base::NodeId;
-use sunstar_raft::{Configuration, Doubt, MessageBody};
+use sunstar_base::{GroupId, Incarnation, Index, NodeId, Term, Time};
+use sunstar_raft::{
+    Configuration, Doubt, Input, Message, MessageBody, Output, Raft, RaftConfig, Stored,
+};
 
-use crate::group::Group;
+use crate::group::{Group, append};
 use crate::world::World;
 
 /// Five blank founders, of which 1 to 3 have elected node 1. Nodes 4 and 5 got no answer to their surveys.
@@ -46,4 +48,32 @@ fn a_silent_voter_is_not_excused() {
     group.isolate(5);
     group.run(10_000);
     assert_eq!(in_doubt(&group), [4, 5]);
+}
+
+/// The disk holds three uncommitted entries of term 1. The leader of term 2 has seen them replaced.
+#[test]
+fn a_disk_that_has_gone_back_commits_nothing_of_its_own_and_reports_its_loss_once() {
+    for acknowledged in [2, 3, 9] {
+        let MessageBody::Append { entries, .. } = append((0, 0), &[1, 1, 1], 0) else {
+            unreachable!()
+        };
+        let stored = Stored {
+            entries,
+            doubt: None,
+            ..Stored::blank(Configuration::new((1..=3).map(NodeId)))
+        };
+        let mut config = RaftConfig::new(GroupId(1), NodeId(1));
+        config.incarnation = Some(Incarnation(7));
+        let (mut raft, mut output) = (Raft::new(Time(0), config, stored), Output::default());
+        let heartbeat = MessageBody::Heartbeat { commit_index: Index(acknowledged), round: 0 };
+        for body in [heartbeat, append((2, acknowledged), &[], acknowledged)] {
+            let message = Message { from: NodeId(2), to: NodeId(1), term: Term(2), body };
+            raft.step(Time(1), Input::Message(message), &mut output);
+        }
+        assert_eq!(raft.commit_index(), Index::ZERO);
+        assert_eq!(
+            [raft.take_noticed_loss(), raft.take_noticed_loss()],
+            [Some(Doubt::Votes), None]
+        );
+    }
 }

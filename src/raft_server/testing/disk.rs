@@ -89,6 +89,14 @@ impl Disk {
         self.0.snapshots.take();
     }
 
+    /// Replaces all that is stored by a copy of what `source` holds now.
+    #[cfg(test)]
+    pub(crate) fn copy_from(&self, source: &Self) {
+        assert!(!self.0.is_open.get(), "the disk is in use");
+        self.0.logs.replace(source.0.logs.borrow().clone());
+        self.0.snapshots.replace(source.0.snapshots.borrow().clone());
+    }
+
     /// Sets how long each operation takes.
     pub fn set_latency(&self, latency: RangeInclusive<Duration>) {
         self.0.latency.replace(latency);
@@ -124,7 +132,7 @@ impl Disk {
     }
 
     /// Whether it holds a member of the group that votes in all lanes when it starts.
-    pub(super) fn is_certain(&self, group: GroupId) -> bool {
+    pub(crate) fn is_certain(&self, group: GroupId) -> bool {
         let logs = self.0.logs.borrow();
         let own = logs.iter().filter(|(log, _)| log.base() == group);
         self.0.snapshots.borrow().contains_key(&group)

@@ -211,3 +211,29 @@ fn a_start_that_contradicts_the_host_or_its_storage_is_refused() {
         });
     }
 }
+
+#[test]
+fn a_disk_that_has_gone_back_stores_its_doubt_and_is_repaired() {
+    on_clusters(3, async |cluster| {
+        cluster.settle().await;
+        let (disk, copy) = (cluster.disk(N3), Disk::new(cluster.simulation()));
+        copy.copy_from(&disk);
+        fill(cluster, N1).await;
+        cluster.settle().await;
+        cluster.crash(N3);
+        disk.copy_from(&copy);
+        drop_notes(cluster, |_, note| {
+            let Note::Member { word: Word::Raft { message, .. }, .. } = note else { return false };
+            matches!(message.body, MessageBody::SurveyResponse { .. })
+        });
+        cluster.restart(N3);
+        cluster.sleep(3 * SECOND).await;
+        assert!(!disk.is_certain(GROUP));
+        drop_notes(cluster, |_, _| false);
+        cluster.settle().await;
+        cluster.crash(N1);
+        cluster.sleep(3 * SECOND).await;
+        cluster.server(N3).await.submit("kx").await.unwrap();
+        cluster.restart(N1);
+    });
+}

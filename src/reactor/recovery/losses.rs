@@ -10,6 +10,7 @@ use sunstar_base::{Index, NodeId};
 use sunstar_raft::Doubt;
 use sunstar_wal::{DoubtRecord, RecoveredGroup};
 
+use crate::core::Core;
 use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 
@@ -81,8 +82,7 @@ pub(super) fn of_an_emptied_disk() -> RecoveredGroup {
 /// The doubt of a replica that has left its group, should it be taken in again. The log records the
 /// same.
 pub(crate) fn after_leaving(before: Option<Doubt>) -> Option<Doubt> {
-    let noted = |doubt| DoubtRecord { kind: number_of(doubt), resume_after: Index(u64::MAX) };
-    DoubtRecord::of_retired(before.map(noted)).map(|record| doubt_of(record.kind))
+    DoubtRecord::of_retired(before.map(record_of)).map(|record| doubt_of(record.kind))
 }
 
 /// Logs the way on for damaged replicas that know no other voter, and so may wait for a repair for ever.
@@ -101,6 +101,25 @@ pub(super) fn report_sole_voters(node: NodeId, replicas: &[Replica]) {
              {groups} --voters {node}` with its settings"
         );
     }
+}
+
+impl Replica {
+    /// Records a loss that only the group's leader could show, so that the doubt outlasts a restart.
+    pub(crate) fn record_noticed_loss(&mut self, core: &mut Core) {
+        if let Some(doubt) = self.raft.take_noticed_loss() {
+            tracing::warn!(
+                group = %self.group,
+                "the disk lacks entries that this replica has acknowledged, as after a return to an earlier copy: it \
+                 does not vote until it is repaired"
+            );
+            core.persistence.log_mut().stage_doubt(self.group, record_of(doubt));
+        }
+    }
+}
+
+/// The record of a doubt that cuts no entries off.
+fn record_of(doubt: Doubt) -> DoubtRecord {
+    DoubtRecord { kind: number_of(doubt), resume_after: Index(u64::MAX) }
 }
 
 /// The name of a doubt in the status.

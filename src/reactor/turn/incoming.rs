@@ -23,6 +23,7 @@ use crate::merging::turn::lane_message;
 use crate::messages::admin::{GroupOperation, GroupReason, refusal};
 use crate::messages::master::MasterRequest;
 use crate::movement::paths::Origin;
+use crate::planted::{PlantedBug, is_planted};
 use crate::storage::disk_full::is_declined;
 
 /// Bytes of pieces of slots that one turn makes or takes in, about.
@@ -96,13 +97,18 @@ impl Reactor {
             (Some(Incoming::Raft(message)), Some(i))
                 if is_declined(&self.host.core, &message)
                     || declines_for_memory(&self.host, i, &message) => {}
-            (Some(Incoming::Raft(message)), Some(i)) if counts(&self.host, i, &message) => {
+            (Some(Incoming::Raft(mut message)), Some(i)) if counts(&self.host, i, &message) => {
                 if matches!(message.body, raft::MessageBody::AppendResponse { .. }) {
                     self.host.replicas[i].step(now, raft::Input::Message(message));
                     return self.host.touch_if_wanted(i);
                 }
                 if let raft::MessageBody::Append { commit_index, .. } = message.body {
                     self.host.replicas[i].catching_up.told(commit_index);
+                }
+                if is_planted(PlantedBug::RollbackUnnoticed)
+                    && let raft::MessageBody::Heartbeat { commit_index, .. } = &mut message.body
+                {
+                    *commit_index = self.host.replicas[i].raft.last_index().min(*commit_index);
                 }
                 self.host.step_raft(now, i, raft::Input::Message(message));
                 if leads {

@@ -22,6 +22,7 @@ impl Replica {
         self.apply_deferred = !self.apply_deferred && self.writes_before_applying();
         let stager = self.stager(core, now);
         core.persistence.stage(self.group, &mut self.output, stager);
+        self.record_noticed_loss(core);
         let mut messages = std::mem::take(&mut self.output.messages);
         for message in messages.drain(..) {
             self.send(core, now, &message);

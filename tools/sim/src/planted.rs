@@ -132,6 +132,7 @@ impl std::fmt::Display for Hunt {
 const IN_LIVES: &[&str] = &[
     "RetiredFounderBegins",
     "StrangerStopsCluster",
+    "RollbackUnnoticed",
     "TailLossUnnoticed",
     "IdleGroupBlocksReadiness",
 ];

@@ -305,7 +305,7 @@ impl Replica {
     }
 
     fn send_and_store(&mut self, context: &mut Context, at: usize) {
-        let Lane { number, log, output, .. } = &mut self.lanes[at];
+        let Lane { number, log, raft, output, .. } = &mut self.lanes[at];
         let (lane, log, identity) = (*number, *log, self.charter.identity);
         for message in output.messages.drain(..) {
             let (to, word) = (message.to, Word::Raft { lane, message });
@@ -325,6 +325,10 @@ impl Replica {
         }
         if std::mem::take(&mut output.doubt_ended) {
             context.journal.stage(log, Record::Doubt(None));
+        }
+        if let Some(doubt) = raft.take_noticed_loss() {
+            tracing::warn!(%log, "the storage lacks entries that were acknowledged: the leader repairs it");
+            context.journal.stage(log, Record::Doubt(Some(doubt)));
         }
         let messages = std::mem::take(&mut output.messages_after_durable);
         if last.is_some() || !messages.is_empty() {
