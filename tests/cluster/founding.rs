@@ -3,7 +3,7 @@
 use sunstar::client::Options;
 use sunstar::client::blocking::Client;
 use sunstar_testbed::resp::Connection;
-use sunstar_testbed::{Cluster, Ctl, Node, Shape, wait_for, wait_until};
+use sunstar_testbed::{Cluster, Ctl, Node, Shape, free_address, wait_for, wait_until};
 
 use crate::support::testbed;
 
@@ -237,4 +237,16 @@ fn a_wiped_founder_does_not_take_its_empty_table_of_users_for_the_clusters() {
     // The gateway of n2 still takes n1 for the only member.
     let other = cluster.all()[1].config().resp.expect("like the first");
     assert_eq!(Connection::connect(other).ask("SET balance 1"), "+OK");
+}
+
+#[test]
+fn a_node_that_has_moved_joins_no_other_cluster_than_its_own() {
+    let (mut own, other) = (grown(1, 2, &[]), grown(1, 1, &[]));
+    let node = own.node(1);
+    node.kill();
+    node.config_mut().join_through(other.all()[0].config().admin).peer = free_address();
+    node.start();
+    assert_eq!(node.await_exit().code(), Some(1));
+    assert!(node.log_since_start().contains("check --join and --data-dir"));
+    other.ctl().await_health();
 }

@@ -59,8 +59,9 @@ pub(crate) fn join(config: &Config, joining: &Joining) -> Result<NodeConfig, Fai
             io::preflight(&before_joining(config, joining, cluster)?).map_err(Failure::failed)?;
             check_client_address(&config.settings.node, &joining.node)?;
             let may_move = kept.is_some();
-            Asking { joining, memory: config.settings.node.memory, may_move, is_added: false }
-                .carry_out()?
+            let memory = config.settings.node.memory;
+            let cluster = cluster.unwrap_or_default();
+            Asking { joining, cluster, memory, may_move, is_added: false }.carry_out()?
         }
     };
     let node = config.node_in(home(told))?;
@@ -153,6 +154,8 @@ pub(super) fn before_joining(
 /// A node that asks to be taken in.
 struct Asking<'a> {
     joining: &'a Joining,
+    /// The cluster of the data directory, or else the first that has answered; zero before that.
+    cluster: ClusterId,
     /// The node's `--memory`.
     memory: u64,
     /// It was there before, and may be elsewhere now.
@@ -189,6 +192,13 @@ impl Asking<'_> {
             Ok(told) => told,
             Err(cause) => return Ok(Err(cause)),
         };
+        if !self.cluster.accepts(told.cluster) {
+            return Err(Failure::failed(format!(
+                "cluster {:016x} answers at {}, but this node belongs to cluster {:016x}: check --join and --data-dir",
+                told.cluster.0, self.joining.through, self.cluster.0
+            )));
+        }
+        self.cluster = told.cluster;
         let me = &self.joining.node;
         if !self.is_added {
             self.check_free(&told.map)?;
