@@ -17,6 +17,13 @@ type Surface = BTreeMap<&'static str, Vec<String>>;
 
 const RUST: &str = "rust";
 
+/// Examples of the bytes that Raft hosts exchange. The libraries' tests write and read exactly these.
+const EXAMPLES: [(&str, &str); 3] = [
+    ("raft-connection", include_str!("../../../schema/raft-connection.hex")),
+    ("raft-frames", include_str!("../../../schema/raft-frames.hex")),
+    ("raft-messages", include_str!("../../../schema/raft-messages.hex")),
+];
+
 /// Returns what is gone, one line each.
 pub(crate) fn check(
     testbed: &Testbed,
@@ -61,6 +68,7 @@ fn surface(testbed: &Testbed, docs: Option<&Path>) -> io::Result<Surface> {
     let items = docs.map(rust::items).transpose()?;
     let mut surface = program::surface(testbed);
     surface.extend(items.map(|items| (RUST, items.into_iter().collect())));
+    surface.extend(EXAMPLES.map(|(kind, text)| (kind, text.lines().map(str::to_owned).collect())));
     Ok(surface)
 }
 

@@ -16,11 +16,19 @@ pub(crate) const ACROSS: &str = "across";
 /// The same with consumer groups, fields that expire, and the cluster's settings and policy.
 pub(crate) const CONSUMERS: &str = "consumers";
 
+/// The same with packed streams, compact collections and lifetimes.
+pub(crate) const COMPACT: &str = "compact";
+
+/// Directories of the Raft server's hosts.
+pub(crate) const EMBEDDED: &str = "embedded";
+
 /// A data directory with an entry at which the release aborted.
 pub(crate) const ABORTED: &str = "aborted";
 
 /// The lists of what was offered.
 pub(crate) const SURFACE: &str = "surface";
+
+const PARTS: [&str; 8] = [STRINGS, TYPED, ACROSS, CONSUMERS, COMPACT, EMBEDDED, ABORTED, SURFACE];
 
 /// A recorded release. One that lacked a feature, or was not recorded in full, lacks a part.
 #[derive(Debug)]
@@ -41,11 +49,7 @@ pub(crate) fn all(releases: &Path) -> io::Result<Vec<Release>> {
     let release = |name: String| {
         let folder = releases.join(&name);
         let parts = entries(&folder)?;
-        if parts.is_empty()
-            || parts
-                .iter()
-                .any(|it| ![STRINGS, TYPED, ACROSS, CONSUMERS, ABORTED, SURFACE].contains(&&**it))
-        {
+        if parts.is_empty() || parts.iter().any(|it| !PARTS.contains(&&**it)) {
             return Err(io::Error::other(format!(
                 "{}: not a release: {parts:?}",
                 folder.display()

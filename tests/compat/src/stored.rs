@@ -2,7 +2,9 @@
 
 mod aborted;
 mod across;
+mod compact;
 mod consumers;
+mod embedded;
 mod nodes;
 mod strings;
 mod typed;
@@ -17,7 +19,9 @@ use sha2::{Digest, Sha256};
 use sunstar_testbed::Testbed;
 
 use self::nodes::Hosts;
-use crate::release::{self, ABORTED, ACROSS, CONSUMERS, Release, STRINGS, TYPED};
+use crate::release::{
+    self, ABORTED, ACROSS, COMPACT, CONSUMERS, EMBEDDED, Release, STRINGS, TYPED,
+};
 
 /// The check of one archive.
 struct Job<'a> {
@@ -73,7 +77,9 @@ fn jobs<'a>(testbed: &'a Testbed, release: &Release) -> io::Result<Vec<Job<'a>>>
         let run = Box::new(move || typed::check_backup(testbed, &other, &copy));
         jobs.push(Job { name: name("backup"), hosts: None, run });
     }
-    for (part, contents) in [(ACROSS, across::CONTENTS), (CONSUMERS, consumers::CONTENTS)] {
+    for (part, contents) in
+        [(ACROSS, across::CONTENTS), (CONSUMERS, consumers::CONTENTS), (COMPACT, compact::CONTENTS)]
+    {
         let Some(folder) = release.part(part) else { continue };
         let other = folder.clone();
         let run = Box::new(move || across::check_directories(testbed, &folder, contents));
@@ -84,6 +90,10 @@ fn jobs<'a>(testbed: &'a Testbed, release: &Release) -> io::Result<Vec<Job<'a>>>
     if let Some(folder) = release.part(ABORTED) {
         let run = Box::new(move || aborted::check(testbed, &folder));
         jobs.push(Job { name: name("aborted"), hosts: Some(Hosts::One), run });
+    }
+    if let Some(folder) = release.part(EMBEDDED) {
+        let run = Box::new(move || embedded::check(&folder));
+        jobs.push(Job { name: name(EMBEDDED), hosts: Some(Hosts::One), run });
     }
     Ok(jobs)
 }

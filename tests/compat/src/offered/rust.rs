@@ -7,8 +7,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::{fs, io};
 
-/// The modules of `sunstar` that are promised to stay.
-const MODULES: [&str; 4] = ["base", "client", "merge", "raft"];
+/// The modules and crates that are promised to stay.
+const MODULES: [&str; 5] =
+    ["sunstar::base", "sunstar::client", "sunstar::merge", "sunstar::raft", "sunstar_raft_server"];
 
 /// What rustdoc writes in place of the members that callers cannot see.
 const UNSEEN: [&str; 2] = ["/* private fields */", "// some variants omitted"];
@@ -19,8 +20,8 @@ const NON_EXHAUSTIVE: &str = "#[non_exhaustive]";
 pub(super) fn items(docs: &Path) -> io::Result<BTreeSet<String>> {
     let mut lines = BTreeSet::new();
     for module in MODULES {
-        let folder = docs.join("sunstar").join(module);
-        read_module(&folder, &format!("sunstar::{module}"), &mut lines)
+        let folder = docs.join(module.replace("::", "/"));
+        read_module(&folder, module, &mut lines)
             .map_err(|error| io::Error::other(format!("{}: {error}", folder.display())))?;
     }
     Ok(lines)
