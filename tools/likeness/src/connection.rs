@@ -54,6 +54,10 @@ impl Connection {
 }
 
 fn replaced(mut bytes: Vec<u8>, old: &[u8], new: &[u8]) -> Vec<u8> {
+    // Most long replies have no tag, and the loop takes long without optimisation.
+    if old == new || !bytes.contains(&old[0]) {
+        return bytes;
+    }
     for at in 0..bytes.len() {
         if bytes[at..].starts_with(old) {
             bytes[at..at + old.len()].copy_from_slice(new);
