@@ -95,6 +95,8 @@ impl Outline {
         out: &mut impl Output,
         is_for_redis_8_8: bool,
     ) {
+        let run =
+            run.inspect(|it| sunstar_meter::pace(4 + (it.name.len() + it.value.len()) as u64 / 8));
         if self.kind == Type::Stream {
             return stream::write_nodes(run, out, is_for_redis_8_8);
         }

@@ -133,6 +133,8 @@ impl Decoder {
 
     fn entry(&mut self, id: StreamId, fields: &[u8]) -> Option<()> {
         self.top = (id > self.top && !fields.is_empty()).then_some(id)?;
+        // Only the bytes of the payload are charged, and there entries share their names.
+        sunstar_meter::pace(fields.len() as u64 / 8);
         self.stream.push(&id.to_bytes(), fields);
         self.is_too_large = fields.len() > self.text_max || self.stream.size() > self.size_max;
         Some(())

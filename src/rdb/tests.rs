@@ -303,3 +303,18 @@ fn what_is_written_is_read_at_every_boundary() {
     }
     assert!(items(&writer.finish().unwrap()).unwrap() == expected);
 }
+
+#[test]
+fn encoding_a_stream_fills_slices_by_its_plain_size() {
+    let mut stream = Collection::new(Type::Stream);
+    let (id, fields) = (
+        |ms| StreamId::new(ms, 0).to_bytes(),
+        sunstar_base::call::call_of([&"n".repeat(800), "v"]),
+    );
+    stream.push(&id(0), &id(100));
+    (1..=100).for_each(|ms| stream.push(&id(ms), &fields));
+    sunstar_meter::begin_call(u64::MAX);
+    let before = sunstar_meter::spent();
+    payload::of_collection(&stream);
+    assert!(sunstar_meter::spent() - before - sunstar_meter::used() >= 10_000);
+}
