@@ -69,8 +69,8 @@ pub(crate) const DISK_TOOLS: &[(&str, &str)] = &[
 ];
 
 /// The commits of the releases, and their newest cluster versions.
-const RELEASES: [(&str, &str); 4] =
-    [("8973341", "1"), ("d15a47d", "3"), ("9cf6eb69", "4"), ("9525027c", "5")];
+const RELEASES: [(&str, &str); 5] =
+    [("8973341", "1"), ("d15a47d", "3"), ("9cf6eb69", "4"), ("9525027c", "5"), ("3b1ab80c", "6")];
 
 fn shipped(context: &Context) -> Result<()> {
     // Many of them only wait for the server's timers.
