@@ -163,6 +163,9 @@ impl Side {
             "CLIENT TRACKING ON OPTIN",
         ];
         client.ask(&setup.map(words))?;
+        // The listener reads only at the end of a round. Until then it holds megabytes, for minutes on a slow machine.
+        let unlimited = ["CONFIG", "SET", "client-output-buffer-limit", "pubsub 0 0 0"];
+        client.ask(&[unlimited.map(Vec::from).to_vec()])?;
         listener.ask(&[words("PSUBSCRIBE __keyspace@*")])?;
         Ok(Self { client, listener })
     }
