@@ -15,6 +15,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use rustix::process::{Resource, getrlimit};
 use sunstar_base::{Micros, NodeId, Time};
 use sunstar_tls::{HANDSHAKE_BYTE, NodeTls, Stream};
 
@@ -34,7 +35,7 @@ const STILL_LINE_INTERVAL: Micros = Micros::from_secs(10);
 /// How long a start lasts before Redis clients get `LOADING`. Until then they only wait.
 const LOADING_AFTER: Micros = Micros::from_secs(1);
 /// Redis clients that are answered at once, at most. The others wait.
-const CLIENTS_MAX: usize = 128;
+const CLIENTS_MAX: u64 = 128;
 /// How long a client may take to send its request.
 const REQUEST_TIME: Duration = Duration::from_millis(200);
 /// Bytes of a request, at most.
@@ -241,8 +242,10 @@ impl Teller {
             return;
         }
         clients.retain(|client| !client.is_finished());
+        // Each client takes two descriptors, and the cores are about to open their segments.
+        let share = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 16;
         for listener in &ports.resp {
-            while clients.len() < CLIENTS_MAX
+            while (clients.len() as u64) < CLIENTS_MAX.min(share)
                 && self.progress.nobody_serves()
                 && let Ok((stream, _)) = listener.accept()
             {
