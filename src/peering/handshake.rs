@@ -35,6 +35,11 @@ pub(super) enum Refusal {
          --join`), or was removed"
     )]
     Unknown { node: NodeId, epoch: u64 },
+    #[error(
+        "{node} has the map of epoch {epoch}, from before its caller joined. If no node of that map is left, empty the \
+         data directory of {node}, and let it in with `sunstar ctl member replace {node}`"
+    )]
+    Outdated { node: NodeId, epoch: u64 },
     #[error("core {wanted} of {smp} was meant")]
     NoSuchCore { wanted: CoreId, smp: u16 },
     #[error("the failure detector's connection belongs to core 0, not to {0}")]
@@ -63,7 +68,12 @@ impl Local<'_> {
         if hello.wanted_node != self.node {
             return Err(Refusal::WrongNode { wanted: hello.wanted_node, actual: self.node });
         }
-        self.check_other(hello.node)?;
+        self.check_other(hello.node).map_err(|refusal| match refusal {
+            Refusal::Unknown { epoch, .. } if hello.epoch > epoch => {
+                Refusal::Outdated { node: self.node, epoch }
+            }
+            refusal => refusal,
+        })?;
         if hello.wanted_core.0 >= self.smp {
             return Err(Refusal::NoSuchCore { wanted: hello.wanted_core, smp: self.smp });
         }

@@ -58,7 +58,7 @@ type Change = fn(&mut PeerHello);
 
 #[test]
 fn every_misfit_of_a_peer_is_refused_by_its_name() {
-    let cases: [(Change, Refusal); 7] = [
+    let cases: [(Change, Refusal); 8] = [
         (|hello| hello.protocol = 9, Refusal::Protocol(9)),
         (|hello| hello.cluster = ClusterId(8), Refusal::Cluster { theirs: 8, ours: 7 }),
         (|hello| hello.cluster = ClusterId(0), Refusal::Cluster { theirs: 0, ours: 7 }),
@@ -68,6 +68,10 @@ fn every_misfit_of_a_peer_is_refused_by_its_name() {
         ),
         (|hello| hello.node = NodeId(1), Refusal::Myself(NodeId(1))),
         (|hello| hello.node = NodeId(9), Refusal::Unknown { node: NodeId(9), epoch: 1 }),
+        (
+            |hello| (hello.node, hello.epoch) = (NodeId(9), 2),
+            Refusal::Outdated { node: NodeId(1), epoch: 1 },
+        ),
         (|hello| hello.wanted_core = CoreId(2), Refusal::NoSuchCore { wanted: CoreId(2), smp: 2 }),
     ];
     with_local(|local| {

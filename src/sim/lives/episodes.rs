@@ -109,6 +109,11 @@ impl Story<'_, '_> {
         self.note(cluster, "wipe");
         let node =
             if self.random.bool() { self.members(cluster)[0] } else { self.any_member(cluster) };
+        self.replace_disk(node)
+    }
+
+    fn replace_disk(&mut self, node: Instance) -> Result<(), Failure> {
+        let cluster = node.cluster;
         if !self.is_first_node(node) {
             self.start_joined(node, self.map(cluster).expect("all run").clone());
             return self.replace(node);
@@ -152,6 +157,13 @@ impl Story<'_, '_> {
         self.wait(QUIET)?;
         self.world.node_mut(node.host).remount(copy);
         self.restart(node);
+        let known = self.process(node).expect("it was a member then").peering().nodes();
+        if !self.members(cluster).iter().any(|it| known.contains_key(&it.name)) {
+            // The node says that its directory must be emptied.
+            self.note(cluster, "outdated");
+            self.wait(QUIET)?;
+            return self.replace_disk(node);
+        }
         if self.random.bool() {
             let pause = self.random.u64(..1_500);
             self.wait(pause)?;
