@@ -116,6 +116,24 @@ fn a_group_that_has_yet_to_give_a_slot_away_is_waited_for() {
 }
 
 #[test]
+fn a_change_just_after_a_restart_gives_a_stranded_group_no_slots() {
+    let mut cluster = cluster(ClusterVersion::NEWEST, G1);
+    for node in SPARES.into_iter().chain(HOLDERS) {
+        cluster.crash(node);
+    }
+    for node in HOLDERS {
+        cluster.start(node);
+        cluster.step(node, Input::SuperviseAtFirstStart { balances: false });
+    }
+    cluster.run_until(LONG, |it| unready(it).is_empty());
+    let operation = PlacementOperation::Move { slots: vec![(0, 0)], to: G2 };
+    cluster.step(N1, Input::Govern { ticket: 7, operation });
+    let is_refused =
+        |it: &Cluster| format!("{:?}", it.admin_answers).contains("g2 would get slots");
+    cluster.run_until(2 * LONG, |it| is_refused(it));
+}
+
+#[test]
 fn repair_replaces_a_stranded_group_unless_it_is_paused() {
     let policy = |paused| PlacementOperation::Policy {
         replicas: None,

@@ -125,7 +125,9 @@ impl Reactor {
             Input::HoldVersion { newest } => hold_version(&mut self.host, newest),
             Input::LeaderZone { nodes } => nodes.clone_into(&mut self.host.core.peers.leader_zone),
             Input::GatherAtFirstStart => self.placement.gather_at_first_start(),
-            Input::SuperviseAtFirstStart { balances } => self.placement.balances = Some(balances),
+            Input::SuperviseAtFirstStart { balances } => {
+                self.placement.expect_supervision(&self.host, balances);
+            }
             Input::LimitMesh { nodes } => self.host.core.peers.limit_mesh(nodes),
             Input::WallClock { offset } => {
                 self.alarms.wall_clock_set(&mut self.host.core, now, offset);
