@@ -133,6 +133,8 @@ fn gather(facts: &Facts, master: &Master, layout: Layout) -> Option<Draft> {
         let would_stay = layout == Layout::Pinned
             || map.nodes.len() == group.members.len()
             || group.members.iter().all(|&node| facts.share(node, bytes) <= Share::HALF);
-        (would_stay && check(facts, master, &draft, Author::Operator).is_ok()).then_some(draft)
+        // An unknown size does not show that the slots need several groups. It is the caller's objection.
+        let verdict = check(facts, master, &draft, Author::Operator);
+        (would_stay && matches!(verdict, Ok(()) | Err(Objection::UnknownSize(_)))).then_some(draft)
     })
 }

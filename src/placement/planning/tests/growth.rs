@@ -404,6 +404,19 @@ fn keys_spread_around_idle_groups_that_have_no_majority() {
 }
 
 #[test]
+fn a_forced_gathering_takes_the_slots_of_a_group_of_unknown_size() {
+    let mut world = World::settled(7, 0);
+    world.kill(world.members(4));
+    world.supervisor = Supervisor::default();
+    world.run(10);
+    let command = Command::Arrange(Layout::Pinned);
+    assert!(matches!(world.ask(command.clone()), Err(Objection::UnknownSize(_))));
+    let at = Time(world.second * 1_000_000);
+    world.ask_for(&Request { command, at, is_forced: true, memory: None }).unwrap();
+    assert_eq!(world.owners(), 1);
+}
+
+#[test]
 fn lost_spares_count_as_replaced_once_their_stranded_groups_are_forgotten() {
     let (mut world, stranded) = with_lost_spares();
     world.choose(Choices { replace_after_s: Some(1), ..Choices::default() }).unwrap();
