@@ -339,7 +339,7 @@ fn a_snapshot_and_its_sessions_are_shown() {
           keys             1
           sessions         1
           state bytes      212
-          state hash       cb97db752f558c23
+          state hash       fe061ff9aacbe8ea
 
         sound
     "#]]
