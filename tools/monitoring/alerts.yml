@@ -291,7 +291,7 @@ groups:
           severity: warning
         annotations:
           summary: "A replica may have lost data and counts in no majority"
-          description: "Keep the other members up until they have repaired it. The status page of {{ $labels.instance }} has the details."
+          description: "Keep the other members up until they have repaired it. If a majority is in doubt, see Lost majority in the recovery manual. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarLaneLagging
         expr: sunstar_health_problems{rule="lane_lagging"} > 0
         for: 1m

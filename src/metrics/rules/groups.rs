@@ -89,7 +89,7 @@ pub(super) const RULES: &[Rule] = &[
         grace_s: 4,
         alert_after: Some("15m"),
         condition: "A replica may have lost data and counts in no majority",
-        remedy: "Keep the other members up until they have repaired it.",
+        remedy: "Keep the other members up until they have repaired it. If a majority is in doubt, see Lost majority in the recovery manual.",
         check: Check::Replica(|it| {
             let lost = match it.doubt? {
                 "everything" => "all its data",
