@@ -234,18 +234,18 @@ fn a_former_member_leads_a_seeker_to_the_group_and_cannot_turn_it_away() {
 }
 
 #[test]
-fn two_of_five_that_lose_their_disks_together_vote_again_after_a_demotion() {
+fn two_of_five_that_lose_their_disks_together_vote_again() {
     on_clusters(5, async |cluster| {
         fill(cluster, N1).await;
-        let (server, all) = (cluster.settle().await.remove(2), cluster.members(cluster.nodes()));
+        cluster.settle().await;
         for node in [N1, N2] {
             cluster.wipe(node);
             cluster.restart(node);
         }
         cluster.sleep(10 * SECOND).await;
-        assert_eq!(status(cluster, N1).await.phase, Phase::CatchingUp);
-        server.add_learner(N1, cluster.address(N1)).await.unwrap();
-        server.change_members(all).await.unwrap();
+        for node in [N1, N2] {
+            assert_eq!(status(cluster, node).await.phase, Phase::Serving);
+        }
     });
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A founder begins in doubt, and becomes certain when all others have answered that they are blank too. They stop
 //! saying so with the first term. A founder that is still in doubt then cannot be told from one that lost its disk, and
-//! two such would wait for each other for ever. So nobody stands in term 0 before all have said that they are certain.
+//! needs a leader to repair it. So nobody stands in term 0 before all have said that they are certain.
 
 use sunstar_base::{Micros, Term, Time};
 use sunstar_raft::{Doubt, Message, MessageBody};
