@@ -58,7 +58,7 @@ impl<T> Task<T> {
         }
     }
 
-    /// The work of the call in which it is suspended.
+    /// The work of the call in which it is suspended, and a unit for each byte that the call unpacks.
     pub const fn used(&self) -> u64 {
         self.used
     }
@@ -128,7 +128,8 @@ pub fn pause() {
 fn suspend(yielder: &Yielder<(), u64>) {
     let (used, terms, work_max) = (used(), terms(), METER.with(|meter| meter.work_max.get()));
     let unpacked = unpacked();
-    yielder.suspend(used);
+    // Unpacking is hardly charged, but takes memory as a long call does.
+    yielder.suspend(used.saturating_add(unpacked as u64));
     METER.with(|meter| {
         meter.call_start.set(meter.spent.get() - used);
         meter.work_max.set(work_max);

@@ -50,6 +50,8 @@ pub(crate) struct State {
     pub(crate) draws: Cell<u64>,
     /// The memory that a read may work with.
     pub(crate) read_room: Room,
+    /// How many reads of the node may be unpacking streams at once. They divide `read_room`.
+    pub(crate) unpacking_reads: u16,
     /// The bytes that a read's reply may copy.
     pub(crate) read_reply_max: u64,
     /// Long replies to reads.
@@ -94,6 +96,7 @@ impl State {
             overruns: Vec::new(),
             draws: Cell::default(),
             read_room: Room::UNLIMITED,
+            unpacking_reads: 1,
             read_reply_max: u64::MAX,
             long_replies: RefCell::default(),
             scratches: RefCell::default(),

@@ -283,6 +283,8 @@ fn a_stream_whose_shared_names_unpack_to_many_times_the_state_is_read_whole() {
     assert!(host.owned_read(&range).starts_with(b"-OOM"), "memory still bounds the reply");
     host.machine.allow_reads(100 << 20, 1 << 20);
     assert!(is_whole(host.owned_read(&range)));
+    host.machine.share_read_room(16);
+    assert!(host.owned_read(&range).starts_with(b"-OOM"), "other cores may unpack as much");
 
     assert!(
         host.owned(&dump).starts_with(b"-ERR the reply"),
