@@ -263,13 +263,16 @@ fn leaderless(report: &NodeReport, is_empty: bool) -> Found {
     replicas.filter_map(|it| about(it.group, it.trouble())).collect()
 }
 
-/// A node without replicas has no leader to miss, so it is asked whether it should have some, and reaches anybody.
+/// A node without replicas has no leader to miss, so it is asked whether it should have some, and reaches the
+/// shard master.
 fn without_leaders(report: &NodeReport) -> Found {
     // Leaders no longer talk to a removed node, and starting members would not change that.
     if report.removed {
         return Vec::new();
     }
-    let is_cut_off = !report.peers.is_empty() && report.peers.iter().all(|peer| !peer.up);
+    let is_down =
+        |&node: &NodeId| node == report.node || report.peer(node).is_some_and(|it| !it.up);
+    let is_cut_off = !report.peers.is_empty() && report.map.meta.members.iter().all(is_down);
     let node = report.node;
     let was_here =
         |group: &GroupInfo| group.founders.contains(&node) && group.members.contains(&node);
@@ -280,7 +283,7 @@ fn without_leaders(report: &NodeReport) -> Found {
             "{node} has lost its replicas. If its data directory is new, let it in with `sunstar ctl member replace {node}`"
         )
     } else if is_cut_off {
-        format!("{node} reaches no other node")
+        format!("{node} reaches no member of g0")
     } else {
         return Vec::new();
     };

@@ -113,6 +113,25 @@ fn a_group_without_a_majority_matters_only_while_it_holds_slots() {
 }
 
 #[test]
+fn a_node_without_replicas_is_not_ready_while_it_reaches_only_another_spare() {
+    let mut parts = map(5, 1).parts();
+    for info in [&mut parts.meta, &mut parts.groups[0]] {
+        *info = GroupInfo::new(info.id, [2, 3, 4].map(NodeId).to_vec(), NodeId(2), 1);
+    }
+    let map = std::sync::Arc::new(ShardMap::from_parts(parts).unwrap());
+    let is_unready = |first_up| {
+        let digests = observe(5, |it, _| {
+            it.report.map = map.clone();
+            it.report.peers =
+                (2..=5).map(|id| PeerReport { up: id >= first_up, ..peer(id) }).collect();
+            it.report.cores[0].status.groups.clear();
+        });
+        rules(&digests[4]).contains(&"no_leader")
+    };
+    assert_eq!([2, 5].map(is_unready), [false, true]);
+}
+
+#[test]
 fn one_long_stall_is_an_event_and_no_problem() {
     let digests = observe(50, |it, n| {
         let has_stalled = u64::from(n >= 5);
