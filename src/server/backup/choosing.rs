@@ -90,6 +90,17 @@ impl Origin {
         self.passed_over.is_some()
     }
 
+    /// Refuses a backup without `keys` where another may have been meant. A rebuilt cluster's schedule takes such a backup
+    /// before anybody has restored the old cluster's.
+    pub(super) fn check_intended(&self, keys: usize) -> Result<(), Failure> {
+        match &self.warning {
+            Some(warning) if keys == 0 => Err(Failure::failed(format!(
+                "{warning}. That backup has no keys: name a backup, or a cluster with --from-cluster"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
     fn checked(self, backup: Unpacked, meant: ClusterId) -> Result<(Unpacked, Self), Failure> {
         let found = backup.identity.cluster;
         if meant.accepts(found) {

@@ -60,12 +60,13 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     let suffix = if is_newest { AS_NEWEST } else { "" };
     let (id, cut) = (format!("{:016x}{suffix}", backup.identity.backup), backup.cut.clone());
     let (mut hashes, mut slot_bytes) = (Vec::new(), Vec::new());
-    backup.for_each_slot("checking", |content| {
+    let checked = backup.for_each_slot("checking", |content| {
         let export = export_of(content, &cut, Some(&id));
         hashes.push(export.content_hash());
         slot_bytes.push(dry_run.load(content, &export, cut.dates.of(content.slot()))?.bytes);
         Ok(())
     })?;
+    origin.check_intended(checked.keys)?;
     let limits = Limits::read(matches, &master, backup.roster.as_ref())?;
     let lasting = if limits.evicts() && limits.spares_lasting_keys() {
         lasting_bytes(&mut backup, version)?
@@ -79,9 +80,15 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     if !replaces {
         target.check_unused(Some(&id))?;
     }
-    target.make_room(&hashes, &cut, &id)?;
-    let totals = backup
-        .for_each_slot_scattered("restoring", |content| target.load(content, &cut, Some(&id)))?;
+    let is_marked = target.make_room(&hashes, &cut, &id)?;
+    let mut is_intact = true;
+    let totals = backup.for_each_slot_scattered("restoring", |content| {
+        // Loading this slot puts the marker back, and would hide an earlier flush.
+        if is_marked && content.slot() == Slot::of_key(MARKER) {
+            is_intact = target.has_marker(&id)?;
+        }
+        target.load(content, &cut, Some(&id))
+    })?;
     target.settle(0)?;
     let evicted = if may_evict || Limits::read(matches, &master, None)?.evicts() {
         Target::survey(&master)?.count_evicted(&mut backup, &hashes, &id)?
@@ -89,12 +96,13 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
         0
     };
     if evicted > 0 && !may_evict {
+        target.keep_marked(&id)?;
         return Err(Failure::failed(format!(
             "the restore is unfinished: the cluster has evicted {evicted} of its keys; raise `maxmemory` or --memory, \
              and run the command again with --replace"
         )));
     }
-    target.unmark(&id)?;
+    target.unmark(&id, is_intact)?;
     let mut json = totals.json(&cut);
     json["warning"] = backup.warning.into();
     let (users, settings) = roster::restore(matches, &master, backup.roster)?;
@@ -241,8 +249,8 @@ impl Target {
     }
 
     /// Sets the marker, and empties the slots that do not have their `hashes`. Old keys in late slots would otherwise
-    /// take the memory that early slots need.
-    fn make_room(&mut self, hashes: &[u64], cut: &Cut, id: &str) -> Result<(), Failure> {
+    /// take the memory that early slots need. Returns whether the marker has found room.
+    fn make_room(&mut self, hashes: &[u64], cut: &Cut, id: &str) -> Result<bool, Failure> {
         let (mut is_marked, mut emptied) = (self.maybe_mark(id)?, 0_u32);
         for slot in Slot::all() {
             if self.slots[slot.position()].hash != hashes[slot.position()] {
@@ -262,16 +270,35 @@ impl Target {
         self.settle(0)?;
         // Memory that one group frees reaches the others a moment later.
         let mut pauses = Pauses::within(FREEING_TIME);
-        while !self.maybe_mark(id)? && pauses.take_one() {}
+        while !self.maybe_mark(id)? {
+            if !pauses.take_one() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Whether the marker is as this restore has left it. Whoever has removed or changed it has done so to loaded keys too,
+    /// as `FLUSHALL` does.
+    fn has_marker(&mut self, id: &str) -> Result<bool, Failure> {
+        let marker = self.client.get(MARKER).map_err(unfinished)?.value;
+        Ok(marker.map_or(self.may_evict, |it| it == id.as_bytes()))
+    }
+
+    /// Puts a missing marker back before the restore fails, so that no backup is taken of what is left.
+    fn keep_marked(&mut self, id: &str) -> Result<(), Failure> {
+        if self.client.get(MARKER).map_err(unfinished)?.value.is_none() {
+            self.maybe_mark(id)?;
+        }
         Ok(())
     }
 
-    /// Ends the restore. Whoever has removed or changed the marker has done so to loaded keys too, as `FLUSHALL` does.
-    fn unmark(&mut self, id: &str) -> Result<(), Failure> {
-        let marker = self.client.get(MARKER).map_err(unfinished)?.value;
-        if marker.map_or(self.may_evict, |it| it == id.as_bytes()) {
+    /// Ends the restore. `was_intact`: the marker was in place before its own slot was loaded.
+    fn unmark(&mut self, id: &str, was_intact: bool) -> Result<(), Failure> {
+        if was_intact && self.has_marker(id)? {
             return self.client.delete(MARKER).map(drop).map_err(unfinished);
         }
+        self.keep_marked(id)?;
         Err(Failure::failed(
             "the restore is unfinished: keys were deleted meanwhile, or another restore has begun; keep clients away, \
              and run the command again with --replace",

@@ -184,6 +184,7 @@ fn a_restore_does_not_guess_between_two_clusters_in_one_location() {
         await_complete(cluster, 1).remove(0)
     });
     assert_refused(&production, &["restore", &root], "backups of 2 clusters");
+    assert_refused(&staging, &["restore", &root], "has no keys");
     assert!(inspect(&[&root])["warning"].to_string().contains("2 clusters"));
     let id = format!("{:016x}", connect(&production).cluster().0);
     assert_eq!(staging.ctl().done(&["restore", &root, "--from-cluster", &id])["location"], runs[0]);
