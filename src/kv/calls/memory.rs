@@ -140,10 +140,10 @@ impl Keyspace<'_> {
         if self.is_in_entry() {
             return self.reply_bound(may_be_long, room.max(size(self.tables().bytes())));
         }
-        // A read's share of the memory has room for its state as stored. Unpacking that state may take its core's part.
+        // A read's share of the memory has room for its state as stored. Unpacking that state may take the shares of groups without keys.
         let share = size(self.state().read_reply_max);
         let bound = self.reply_bound(may_be_long, share);
-        let part = || room / usize::from(self.state().unpacking_reads);
+        let part = || room / self.state().unpacking_reads;
         if may_be_long { bound.growing_to(part().max(share), self.room.exhausted()) } else { bound }
     }
 

@@ -296,9 +296,9 @@ impl Machine {
         *read_reply_max = tables.bytes().saturating_add(reply_bytes);
     }
 
-    /// A read that unpacks streams shares its room with one such read on each of the node's `cores`.
-    pub fn share_read_room(&mut self, cores: u16) {
-        self.state_mut().unpacking_reads = cores.max(1);
+    /// A read that unpacks streams shares its room with one such read in each of the node's `groups` that have keys.
+    pub fn share_read_room(&mut self, groups: usize) {
+        self.state_mut().unpacking_reads = groups.max(1);
     }
 
     /// If commands were put off or refused for their allowance since this was last asked: the largest of their needs.

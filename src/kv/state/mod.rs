@@ -50,8 +50,8 @@ pub(crate) struct State {
     pub(crate) draws: Cell<u64>,
     /// The memory that a read may work with.
     pub(crate) read_room: Room,
-    /// How many reads of the node may be unpacking streams at once. They divide `read_room`.
-    pub(crate) unpacking_reads: u16,
+    /// How many reads of the node may hold unpacked streams at once. They divide `read_room`.
+    pub(crate) unpacking_reads: usize,
     /// The bytes that a read's reply may copy.
     pub(crate) read_reply_max: u64,
     /// Long replies to reads.

@@ -126,7 +126,7 @@ impl Replica {
             let room = room.saturating_sub(core.read_copies.bytes_beside(self.group));
             // One command may ask all groups at once, and each keeps its reply until that is fetched.
             self.machine.allow_reads(room, room / core.memory.node_replicas());
-            self.machine.share_read_room(core.config.smp);
+            self.machine.share_read_room(core.long_calls.owners_on(core.config.node, &core.map));
         }
         let (context, replies) = (self.context(core), &mut core.outbox.replies);
         let own = (&mut self.machine, (&self.slots, &*core.map));

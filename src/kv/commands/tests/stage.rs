@@ -284,7 +284,7 @@ fn a_stream_whose_shared_names_unpack_to_many_times_the_state_is_read_whole() {
     host.machine.allow_reads(100 << 20, 1 << 20);
     assert!(is_whole(host.owned_read(&range)));
     host.machine.share_read_room(16);
-    assert!(host.owned_read(&range).starts_with(b"-OOM"), "other cores may unpack as much");
+    assert!(host.owned_read(&range).starts_with(b"-OOM"), "other groups may unpack as much");
 
     assert!(
         host.owned(&dump).starts_with(b"-ERR the reply"),

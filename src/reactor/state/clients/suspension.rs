@@ -1,6 +1,7 @@
 //! Calls that are suspended between two slices (`replica::long_calls`).
 
-use sunstar_base::{GroupId, WallTime};
+use sunstar_base::{GroupId, NodeId, WallTime};
+use sunstar_placement::ShardMap;
 use sunstar_raft as raft;
 
 use super::answers::entries::EntryRest;
@@ -18,6 +19,8 @@ pub(crate) struct LongCalls {
     heavy: Option<GroupId>,
     /// Groups whose clients are to be told that they are busy.
     pub notices_due: Vec<GroupId>,
+    /// The last result of `owners_on`, after the epoch of its map.
+    owners: (u64, usize),
 }
 
 /// A replica's suspended work.
@@ -51,6 +54,15 @@ pub(crate) enum Work {
 impl LongCalls {
     pub(crate) const fn begin_turn(&mut self) {
         self.turn += 1;
+    }
+
+    /// How many of this node's groups own slots, and so can each hold a long reply. Counted once in each epoch.
+    pub(crate) fn owners_on(&mut self, node: NodeId, map: &ShardMap) -> usize {
+        if self.owners.0 != map.epoch {
+            let owners = map.owning_groups().into_iter().filter_map(|group| map.group(group));
+            self.owners = (map.epoch, owners.filter(|it| it.members.contains(&node)).count());
+        }
+        self.owners.1
     }
 
     /// Whether a group's call goes on in this turn.
