@@ -1,6 +1,6 @@
 //! Gives the nodes' states to the supervisor, and logs the steps that it wants.
 
-use sunstar_base::{Index, NodeId, Time, WallTime};
+use sunstar_base::{NodeId, Time, WallTime};
 use sunstar_placement::{Command, META, NodeState, Outlook, PolicyChange, Step, Supervisor};
 
 use super::Placement;
@@ -12,11 +12,9 @@ use crate::host::Host;
 impl Placement {
     /// Notes at a start that this node is going to report, and whether a cluster that it founds is to balance.
     ///
-    /// Until the first report, changes of the map would pass unchecked. Only a new cluster, which is empty, can afford that.
-    pub(crate) fn expect_supervision(&mut self, host: &Host, balances: bool) {
-        self.balances = Some(balances);
-        self.reports |= host.core.has_joined
-            || host.replicas.iter().any(|it| it.raft.last_index() > Index::ZERO);
+    /// Otherwise changes of the map would pass unchecked until the first report.
+    pub(crate) fn expect_supervision(&mut self, balances: bool) {
+        (self.reports, self.balances) = (true, Some(balances));
     }
 
     /// Takes a node's state on the leader of group 0, and returns what that node is to know.

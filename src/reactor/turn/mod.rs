@@ -126,7 +126,7 @@ impl Reactor {
             Input::LeaderZone { nodes } => nodes.clone_into(&mut self.host.core.peers.leader_zone),
             Input::GatherAtFirstStart => self.placement.gather_at_first_start(),
             Input::SuperviseAtFirstStart { balances } => {
-                self.placement.expect_supervision(&self.host, balances);
+                self.placement.expect_supervision(balances);
             }
             Input::LimitMesh { nodes } => self.host.core.peers.limit_mesh(nodes),
             Input::WallClock { offset } => {
