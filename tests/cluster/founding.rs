@@ -250,3 +250,30 @@ fn a_node_that_has_moved_joins_no_other_cluster_than_its_own() {
     assert!(node.log_since_start().contains("check --join and --data-dir"));
     other.ctl().await_health();
 }
+
+#[test]
+fn retired_founders_that_boot_again_serve_nothing_and_delay_no_gateway() {
+    let mut cluster = testbed().prepare(Shape { nodes: 4, smp: 1 });
+    let door = cluster.serve_resp()[3];
+    cluster.pass(&["--groups=1", "--resp-forward"]);
+    cluster.start_all();
+    assert_eq!(Connection::connect(door).ask("SET balance 100"), "+OK");
+    for id in [5, 6] {
+        let node = cluster.add(cluster.config_to_join(id));
+        node.config_mut().unset("groups");
+        node.start();
+        node.await_ready();
+    }
+    for name in ["n1", "n2", "n3"] {
+        cluster.all()[3].ctl().done(&["decommission", name]);
+    }
+    cluster.nodes()[..3].iter_mut().for_each(wipe);
+    for node in &mut cluster.nodes()[..3] {
+        node.config_mut().set(EXISTING.0, EXISTING.1);
+        node.start();
+    }
+    for node in &cluster.all()[..3] {
+        await_line(node, "was removed from cluster");
+    }
+    assert_eq!(Connection::connect(door).ask("SET balance 101 XX"), "+OK");
+}

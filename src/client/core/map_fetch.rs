@@ -37,6 +37,14 @@ impl MapFetch {
         self.seeds.len()
     }
 
+    /// Has the first seed asked for a map, in place of any node that is being asked.
+    pub(super) fn restart(&mut self, shared: &mut Shared) {
+        if let Some(connection) = self.link.take() {
+            shared.close(connection);
+        }
+        (self.next, self.resume_at, shared.map_stale) = (0, shared.now, true);
+    }
+
     /// Begins to ask, if a map is wanted and nobody is being asked.
     pub(super) fn pump(&mut self, shared: &mut Shared) {
         if !shared.map_stale || self.link.is_some() {

@@ -24,7 +24,11 @@ impl Gateway {
     pub fn see(&mut self, view: View) {
         self.cx.stats.peak_bytes = self.cx.stats.peak_bytes.max(view.figures.state_bytes);
         self.sentinel.see(&self.cx, &view);
-        if std::mem::replace(&mut self.cx.view, view).map.epoch != self.cx.view.map.epoch {
+        let before = std::mem::replace(&mut self.cx.view, view).map;
+        if before.epoch != self.cx.view.map.epoch {
+            if before.nodes.iter().any(|node| self.cx.view.map.node(node.id) != Some(node)) {
+                self.cx.calls.core.refresh_map();
+            }
             self.cx.has_one_owner = self.cx.view.has_one_owner();
             self.pubsub.release_shard_channels(&mut self.cx);
         }

@@ -31,6 +31,12 @@ impl Core {
         }
     }
 
+    /// Fetches the map from the client's own node, because other nodes have left or moved. Otherwise the next command
+    /// would wait at each of their old addresses in turn.
+    pub fn refresh_map(&mut self) {
+        self.map.restart(&mut self.shared);
+    }
+
     /// In place of `unsent` and `handle_sent`: shows `receive` each frame that is to be sent, in order.
     pub fn lend_frames(&mut self, connection: ConnectionId, mut receive: impl FnMut(&[u8])) {
         let Some(link) = self.shared.links.get_mut(&connection) else { return };
