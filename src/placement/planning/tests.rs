@@ -28,7 +28,7 @@ struct World {
     slot: fn(u16) -> (u64, u64),
     /// The slots have so many percent of those bytes.
     fill_percent: u64,
-    /// So many percent of each group's bytes may not be evicted; `None`: the nodes do not say.
+    /// The percentage of each group's bytes that may not be evicted, or `None` if nodes do not report it.
     kept_percent: Option<u64>,
     /// Groups whose leaders say nothing of them.
     silent: BTreeSet<GroupId>,

@@ -16,7 +16,7 @@ pub(crate) const ACROSS: &str = "across";
 /// The same with consumer groups, fields that expire, and the cluster's settings and policy.
 pub(crate) const CONSUMERS: &str = "consumers";
 
-/// The same with packed streams, compact collections and lifetimes.
+/// Data directories and a backup with packed streams, compact collections and lifetimes.
 pub(crate) const COMPACT: &str = "compact";
 
 /// Directories of the Raft server's hosts.
