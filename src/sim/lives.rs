@@ -42,6 +42,9 @@ const EPISODES: usize = 8;
 /// How often the operator and the clients act.
 const ROUND: Micros = Micros::from_millis(50);
 
+/// How often the nodes report to their shard masters.
+const REPORT_INTERVAL: Micros = Micros::from_secs(2);
+
 /// The longest that the operator waits for anything.
 const PATIENCE: Micros = Micros::from_secs(60);
 
@@ -88,6 +91,8 @@ struct Story<'a, 'b> {
     copies: Vec<(Instance, Unmounted)>,
     /// When a member is to crash and start again, in the middle of a procedure.
     crash: Option<(Time, Instance)>,
+    /// When the nodes report next.
+    report_at: Time,
     clients: Clients,
     /// The number of the operator's last request.
     ticket: u64,
@@ -129,6 +134,7 @@ impl<'a, 'b> Story<'a, 'b> {
         let shape = Shape {
             cores: (0..HOSTS).map(|_| 1 + u16::from(random.u8(..4) == 0)).collect(),
             gathers,
+            is_supervised: true,
             lanes: 1 + u16::from(random.u8(..6) == 0),
             ..Shape::small(HOSTS, if gathers { random.u32(3..=6) } else { random.u32(1..=3) })
         };
@@ -149,6 +155,7 @@ impl<'a, 'b> Story<'a, 'b> {
             copies,
             clients,
             crash: None,
+            report_at: Time(0),
             ticket: 0,
             events,
         }
@@ -226,6 +233,10 @@ impl<'a, 'b> Story<'a, 'b> {
         {
             self.note(node.cluster, "crash");
             self.restart(node);
+        }
+        if self.report_at <= end {
+            self.report_at = end + REPORT_INTERVAL;
+            self.report();
         }
         let installed: Vec<Instance> = self.installed.values().copied().collect();
         installed.iter().try_for_each(|&node| self.supervise(node))?;

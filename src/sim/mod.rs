@@ -45,6 +45,7 @@ mod plan;
 mod process;
 mod redis;
 mod replacement;
+mod reports;
 mod run;
 mod schedule;
 mod seeker;

@@ -148,6 +148,9 @@ impl Node {
             if shape.gathers {
                 reactor.step(now, Input::GatherAtFirstStart);
             }
+            if shape.is_supervised {
+                reactor.step(now, Input::SuperviseAtFirstStart { balances: false });
+            }
             started.push(Core::new(reactor, peering, transport));
         }
         if !std::mem::replace(&mut self.powered, true) {

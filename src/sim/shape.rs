@@ -21,6 +21,8 @@ pub struct Shape {
     pub groups: u32,
     /// See `reactor::Input::GatherAtFirstStart`.
     pub gathers: bool,
+    /// See `reactor::Input::SuperviseAtFirstStart`. The nodes must then report.
+    pub is_supervised: bool,
     /// Lanes of every second group, the first included; the others have one.
     pub lanes: u16,
     /// See `raft::RaftConfig`.
@@ -60,6 +62,7 @@ impl Shape {
             cores: vec![1; nodes],
             groups,
             gathers: false,
+            is_supervised: false,
             lanes: 1,
             election_timeout: Micros::from_millis(1_000),
             heartbeat_interval: Micros::from_millis(100),

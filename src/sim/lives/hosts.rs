@@ -2,10 +2,12 @@
 
 use sunstar_peering::{Blueprint, Bootstrap, FirstLanes, Founding, InitialState};
 use sunstar_placement::{NodeInfo, ShardMap};
+use sunstar_reactor::MasterRequest;
 
 use super::{Host, Instance, Story, failure};
 use crate::node::Identity;
 use crate::process::Process;
+use crate::reports::state_of;
 use crate::seeker::Seeker;
 use crate::shape::node_info;
 use crate::verdict::Failure;
@@ -122,6 +124,14 @@ impl Story<'_, '_> {
             self.kill(stray);
             self.installed.remove(&stray.host);
         }
+    }
+
+    /// Has every running node, strays too, send its state to the shard master that it knows.
+    pub(super) fn report(&mut self) {
+        self.world.report(|process, now| MasterRequest::State {
+            node: self.installed[&process.node].name,
+            state: Box::new(state_of(process, process.peering().map(), now)),
+        });
     }
 
     /// Acts as `io` does once a node has found its cluster, or a rival.

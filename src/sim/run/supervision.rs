@@ -7,22 +7,19 @@
 
 use std::collections::BTreeSet;
 
-use sunstar_base::{GroupId, Micros, NodeId, Time};
-use sunstar_placement::{Choices, GroupUsage, NodeState, Part, ShardMap};
+use sunstar_base::{Micros, NodeId, Time};
+use sunstar_placement::{Choices, NodeState, ShardMap};
 use sunstar_reactor::MasterRequest;
 
 use super::{LIVE_WITHIN, Run};
 use crate::process::Process;
+use crate::reports;
 use crate::verdict::Failure;
 use crate::volumes::refused_disk;
 
 const REPORT_EVERY: Micros = Micros::from_secs(1);
 
 const ZONES: u64 = 3;
-
-/// Slots in one part of a report. Low slots are the heavy ones, so that nodes differ.
-const PART: u16 = 512;
-const HEAVY: u16 = 2_048;
 
 #[derive(Default)]
 pub(super) struct Supervision {
@@ -82,42 +79,11 @@ fn zone_of(node: NodeId) -> String {
 }
 
 fn state_of(process: &Process, map: &ShardMap, now: Time) -> NodeState {
-    let peers = process.peering().nodes();
-    let replicas = process.cores().flat_map(|core| core.reactor.replicas());
-    let usage = replicas.filter(|it| it.leads && it.group.lane() == 0).map(|replica| {
-        let members = map.group(replica.group).into_iter().flat_map(|it| &it.members);
-        GroupUsage {
-            group: replica.group,
-            epoch: if replica.arriving + replica.leaving == 0 { replica.epoch } else { 0 },
-            reached: members
-                .copied()
-                .filter(|it| peers.get(it).is_none_or(|peer| peer.up))
-                .collect(),
-            parts: parts_of(replica.group, map),
-        }
-    });
-    let down = peers.iter().filter(|(_, peer)| !peer.up);
-    let down = down.map(|(&node, peer)| (node, now.since(peer.lost_at).0 / 1_000_000));
-    let refused = peers.keys().copied().filter(|&node| refused_disk(process, now, node).is_some());
+    let peers = process.peering().nodes().keys().copied();
     NodeState {
         zone: zone_of(process.node),
         flags: Choices { replace_after_s: Some(1), balances: Some(true), ..Choices::default() },
-        memory: u64::MAX,
-        down: down.collect(),
-        refused: refused.collect(),
-        groups: usage.collect(),
-        ..NodeState::default()
+        refused: peers.filter(|&node| refused_disk(process, now, node).is_some()).collect(),
+        ..reports::state_of(process, map, now)
     }
-}
-
-fn parts_of(group: GroupId, map: &ShardMap) -> Vec<Part> {
-    let part = |(first, last): (u16, u16)| {
-        let weight = if first < HEAVY { 1_024 } else { 128 };
-        Part { run: (first, last), bytes: u64::from(last - first + 1) * weight, commands: 0 }
-    };
-    let owned = map.ranges().into_iter().filter(|range| range.2 == group);
-    let runs = owned.flat_map(|(first, last, _)| {
-        (first..=last).step_by(PART.into()).map(move |at| (at, last.min(at + PART - 1)))
-    });
-    runs.map(part).collect()
 }
