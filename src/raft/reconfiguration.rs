@@ -81,6 +81,13 @@ impl Raft {
         leader.peer(node).map(|peer| peer.match_index)
     }
 
+    /// Leader only: whether a member's last answer was given in [doubt](super::Doubt). Such a member is not promoted, and
+    /// may be waiting for a voter that is down.
+    pub fn is_member_in_doubt(&self, node: NodeId) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        leader.peer(node).is_some_and(|peer| peer.in_doubt)
+    }
+
     pub(super) fn check_target(&self, target: &Configuration) -> Result<(), ReconfigureError> {
         self.check_may_change(|current| {
             current.is_staged()

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use sunstar::base::{GroupId, Index, NodeId};
-use sunstar::reactor::Recovered;
+use sunstar::reactor::{PlacementOperation, Recovered};
 use sunstar::wal::{BLOCK, DoubtRecord, LogError, LogView, RecordView, SegmentId, SegmentView};
 use sunstar::wire::client::OperationKind;
 
@@ -352,4 +352,30 @@ fn a_damaged_copy_costs_its_group_a_doubt_only_where_the_original_is_gone() {
     }
     println!("{lost} lost, {harmless} harmless");
     assert!(lost > 0);
+}
+
+/// The successor doubts its votes until it has heard every voter, and the dead voter stayed until its successor voted.
+#[test]
+fn a_node_whose_log_was_once_damaged_takes_the_place_of_a_dead_one() {
+    let ([dead, asked, successor], mut cluster) =
+        ([1, 2, 4].map(NodeId), Cluster::new(4, GROUPS, 1 << 20, 11));
+    let mut client = Client::open(&mut cluster, 1, GroupId(2));
+    let key = key_of(&cluster, GroupId(2), "k");
+    for _ in 0..30 {
+        client.write(&mut cluster, OperationKind::Append, &key, b"x");
+    }
+    assert!(!cluster.holders(GroupId(1)).contains(&successor));
+    cluster.crash(successor);
+    cluster.disk_mut(successor).segments.values_mut().next().unwrap()[10 * BLOCK..][..BLOCK]
+        .fill(7);
+    assert!(cluster.found(successor).unwrap().log.lost_any);
+    heals(&mut cluster, successor, "a lost batch");
+    cluster.start(successor);
+
+    cluster.crash(dead);
+    cluster.governed(asked, &PlacementOperation::Drain { node: dead });
+    cluster.governed(asked, &PlacementOperation::RemoveNode { node: dead });
+    cluster.run_until(5_000, |cluster| {
+        cluster.reactor(successor).replicas().filter(|it| it.votes && it.certain).count() == 3
+    });
 }

@@ -26,7 +26,7 @@
 //! Every step is decided from the log and the map, and repeated until it is done, so a new leader
 //! goes on where the last one was. A change waits for its new nodes, as any change of members does.
 
-use sunstar_base::{GroupId, Incarnation, Micros, NodeId, Time};
+use sunstar_base::{GroupId, Incarnation, Index, Micros, NodeId, Time};
 use sunstar_placement::{Command, GroupInfo, META};
 use sunstar_raft::Configuration;
 use sunstar_wire::movement::Order;
@@ -143,12 +143,48 @@ impl View<'_> {
             let settle = Step::Settle { epoch: info.members_epoch };
             return self.has_lanes_with(&info.members, info.id).then_some(settle);
         }
+        let voters = if self.map_decides() { &info.members } else { &configuration.voters };
+        Some(self.change_towards(voters, &[]))
+    }
+
+    /// The next change on the way to these members.
+    fn change_towards(&self, voters: &[NodeId], learners: &[NodeId]) -> Step {
+        let present = self.replica.raft.configuration();
+        let (voters, learners) = match self.without_awaited_voters(voters) {
+            Some(remaining) => {
+                let stays = |node: &NodeId| voters.contains(node) || learners.contains(node);
+                (remaining, present.learners.iter().copied().filter(stays).collect())
+            }
+            None => (voters.to_vec(), learners.to_vec()),
+        };
         // A staged change may wait for ever for a node that the map has given up, so it is undone
         // first.
-        let to_others = configuration.is_staged() && configuration.voters_next != info.members;
-        let stay = to_others || !self.map_decides();
-        let voters = if stay { configuration.voters.clone() } else { info.members.clone() };
-        Some(Step::Change { voters, learners: Vec::new() })
+        let to_others = present.is_staged() && present.voters_next != voters;
+        Step::Change { voters: if to_others { present.voters.clone() } else { voters }, learners }
+    }
+
+    /// The present voters but those that are down and not `wanted`, if a future voter may be waiting for them.
+    ///
+    /// A node whose log was once damaged doubts its votes even in groups that it joins much later, until it has heard
+    /// every voter. A dead voter would in turn stay until its successor votes, so it must go first.
+    fn without_awaited_voters(&self, wanted: &[NodeId]) -> Option<Vec<NodeId>> {
+        let (raft, core) = (&self.replica.raft, self.core);
+        let present = raft.configuration();
+        // Every new replica is in doubt while it catches up, which is no reason to undo its staging.
+        let needed =
+            if present.voters_next == wanted { raft.configuration_index() } else { Index(1) };
+        let waits = |&node: &NodeId| {
+            wanted.contains(&node)
+                && raft.is_member_in_doubt(node)
+                && raft.match_index(node) >= Some(needed)
+        };
+        let stays = |&node: &NodeId| {
+            wanted.contains(&node) || node == core.config.node || core.peers.is_up(node)
+        };
+        let remaining: Vec<NodeId> = present.voters.iter().copied().filter(stays).collect();
+        let is_majority = 2 * remaining.len() > present.voters.len();
+        (remaining != present.voters && is_majority && present.learners.iter().any(waits))
+            .then_some(remaining)
     }
 
     /// Whether the further lanes of `group` have these `members` too, as far as is known here. A
@@ -168,12 +204,7 @@ impl View<'_> {
         if !known.is_led() || known.committed.0 < known.term {
             return Some(Step::Inquire);
         }
-        let (voters, learners) = (wanted.voters.clone(), wanted.learners.clone());
-        let present = self.replica.raft.configuration();
-        // A change that is staged for other voters is undone first, as in `follow_map`.
-        let to_others = present.is_staged() && present.voters_next != voters;
-        let voters = if to_others { present.voters.clone() } else { voters };
-        Some(Step::Change { voters, learners })
+        Some(self.change_towards(&wanted.voters, &wanted.learners))
     }
 
     /// Has the map name the members that an administrator gave a group, once that change is
