@@ -7,7 +7,7 @@ use std::net::TcpStream;
 use sunstar::client::blocking::Client;
 use sunstar::client::{ClientError, Rejection, Reply};
 use sunstar_testbed::resp::Connection;
-use sunstar_testbed::{Cluster, Ctl, Process, Proxy, Shape, proxy, wait_until};
+use sunstar_testbed::{Cluster, Ctl, Process, Proxy, Shape, free_address, proxy, wait_until};
 
 use super::{Bucket, assert_refused, call};
 use crate::resp;
@@ -245,6 +245,34 @@ fn a_restore_fails_for_keys_that_were_evicted_but_not_for_those_that_have_expire
     assert_eq!(redis.ask("CONFIG SET maxmemory 100mb"), "+OK");
     cluster.ctl().done(&restore);
     assert_eq!(redis.ask("DBSIZE"), ":300");
+}
+
+/// The marker's own slot is loaded between the two moments, which puts the marker back.
+#[test]
+fn a_restore_fails_and_stays_marked_if_a_client_flushes_early_or_late() {
+    let (source, mut target) = (testbed().start(ONE), testbed().prepare(ONE));
+    let mut client = connect(&source);
+    for key in 0..300 {
+        client.put(key.to_string().as_bytes(), &vec![b'v'; 100_000]).unwrap();
+    }
+    let restore = ["restore", &back_up(&source, "backup"), "--replace"];
+    let (door, node, front) =
+        (target.serve_resp()[0], target.all()[0].config().client, free_address());
+    target.introduce_as(|config| (config.peer, front));
+    target.start_all();
+    let mut redis = Connection::connect(door);
+    for bytes in [2_000_000, 28_000_000] {
+        let flush = move |from: &TcpStream, mut to: &TcpStream| {
+            if io::copy(&mut from.take(bytes), &mut to)? == bytes {
+                assert_eq!(Connection::connect(door).ask("FLUSHALL"), "+OK");
+            }
+            proxy::copy(from, to)
+        };
+        let _proxy = Proxy::at(front, node, move || (flush, proxy::copy)).unwrap();
+        assert_refused(&target, &restore, "keys were deleted meanwhile");
+        assert_eq!(redis.ask("EXISTS sunstar:restoring"), ":1");
+        assert_eq!(redis.ask("FLUSHALL"), "+OK");
+    }
 }
 
 #[test]
