@@ -121,7 +121,7 @@ pub enum Ending {
     Answered,
     #[error("no handshake in time")]
     Silent,
-    #[error("nothing heard in time")]
+    #[error("the node is silent or gone")]
     Lost,
     #[error("the node was removed from the cluster")]
     Removed,

@@ -178,7 +178,8 @@ pub const MAJORITY_DOWN: Rule = Rule {
     grace_s: 4,
     alert_after: Some("30s"),
     condition: "No majority of a group's intended members is reachable",
-    remedy: "Bring the nodes back. The last resort is `sunstar recover-quorum`.",
+    remedy: "Bring the nodes back. `sunstar ctl gather --force` takes back slots that the group has not \
+             received yet. The last resort is `sunstar recover-quorum`.",
     check: Check::Cluster(lost_majorities),
 };
 
