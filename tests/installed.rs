@@ -22,7 +22,8 @@ impl Drop for Dev {
 
 /// A directory that holds only the program.
 fn install() -> tempfile::TempDir {
-    let home = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    sunstar_testbed::admit(3);
+    let home = sunstar_testbed::machine::directory_on_disk();
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_sunstar"), home.path().join("sunstar"))
         .expect("a link");
     home

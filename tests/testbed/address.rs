@@ -1,18 +1,18 @@
 //! Loopback addresses that no other thread or process that uses the testbed is given.
 //!
 //! A port that is merely free now may be taken before its node listens, or while that node is down. So ports
-//! are reserved, in blocks, by binding an abstract Unix socket named after the block. The kernel gives such a
-//! name to one socket in each network namespace, as it does ports, and frees it when the process ends.
+//! are reserved, in blocks.
 
 use std::cell::RefCell;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{self, UnixDatagram};
+use std::os::unix::net::UnixDatagram;
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
 
-/// Returns an address of `127.0.0.1` that is free, and reserved until this process ends.
+use crate::reservation::{is_test_thread, reserve};
+
+/// Returns an address of `127.0.0.1` that is free, and reserved until this test ends, or else this process.
 ///
 /// # Panics
 /// If all ports are reserved or in use.
@@ -33,13 +33,20 @@ pub fn free_address() -> SocketAddr {
 }
 
 fn reserve_block() -> Range<u16> {
+    thread_local! {
+        static RESERVED: RefCell<Vec<UnixDatagram>> = const { RefCell::new(Vec::new()) };
+    }
     let blocks = PORTS.step_by(BLOCK_PORTS.into());
-    // Processes begin at different blocks, so that a port is seldom used again soon after its release.
-    let first = std::process::id() as usize * 97 % blocks.len();
+    // Threads begin at different blocks, so that a port is seldom used again soon after its release.
+    let first = rustix::thread::gettid().as_raw_pid().unsigned_abs() as usize * 97 % blocks.len();
     for start in blocks.clone().cycle().skip(first).take(blocks.len()) {
-        let name = net::SocketAddr::from_abstract_name(format!("sunstar-testbed-ports-{start}"));
-        if let Ok(reservation) = UnixDatagram::bind_addr(&name.expect("a short name")) {
-            std::mem::forget(reservation);
+        if let Some(reservation) = reserve(&format!("ports-{start}")) {
+            if is_test_thread() {
+                RESERVED.with_borrow_mut(|reserved| reserved.push(reservation));
+            } else {
+                // Other threads may use the addresses after this one has ended.
+                std::mem::forget(reservation);
+            }
             return start..start + BLOCK_PORTS;
         }
     }

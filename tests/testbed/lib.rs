@@ -28,14 +28,18 @@
 //! [`wait::poll`] do not. Nothing sleeps in place of a condition, and [`wait::TIMEOUT`] only ends what has failed.
 
 mod address;
+mod admission;
 mod clock;
 mod cluster;
 mod config;
 mod ctl;
+mod extent;
 pub mod http;
+pub mod machine;
 mod node;
 pub mod process;
 pub mod proxy;
+mod reservation;
 pub mod resp;
 pub mod status;
 mod testbed;
@@ -44,10 +48,12 @@ pub mod wait;
 mod workers;
 
 pub use address::free_address;
+pub use admission::admit;
 pub use clock::ShiftedClock;
 pub use cluster::{Cluster, Shape};
 pub use config::NodeConfig;
 pub use ctl::Ctl;
+pub use extent::extent;
 pub use node::Node;
 pub use process::{Process, Signal};
 pub use proxy::Proxy;

@@ -140,7 +140,8 @@ impl Process {
         mask.is_none_or(|mask| mask >> (signal.as_raw() - 1) & 1 == 1)
     }
 
-    fn status_field(&self, name: &str) -> Option<String> {
+    /// A field of its `/proc/PID/status`.
+    pub fn status_field(&self, name: &str) -> Option<String> {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).ok()?;
         let value = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
         Some(value.trim().to_owned())

@@ -12,20 +12,31 @@
 //! > {"do": "await_service"}
 //! < {"ok": null}
 //! ```
+//!
+//! `sunstar-testbed without-io-uring PROGRAM…` instead becomes that program, with `io_uring` refused as in a container.
 
 mod remote;
 
 use std::io::{self, Write};
-use std::process::ExitCode;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, ExitCode};
 
 use serde_json::json;
+use sunstar_testbed::machine::without_io_uring;
 
 use crate::remote::{Request, Session};
 
 fn main() -> io::Result<ExitCode> {
-    if std::env::args_os().len() > 1 {
+    let arguments: Vec<_> = std::env::args_os().skip(1).collect();
+    if let [verb, program, rest @ ..] = &arguments[..]
+        && verb == "without-io-uring"
+    {
+        return Err(without_io_uring(|| Command::new(program).args(rest).exec()));
+    }
+    if !arguments.is_empty() {
         eprintln!(
-            "sunstar-testbed takes no arguments: it reads requests, as tools/testbed.py sends them"
+            "sunstar-testbed takes no arguments but `without-io-uring PROGRAM…`: it reads requests, as \
+             tools/testbed.py sends them"
         );
         return Ok(ExitCode::from(2));
     }

@@ -6,8 +6,11 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
+use crate::admission::admit;
 use crate::cluster::{Cluster, Shape};
+use crate::machine::{on_disk, own_directory};
 use crate::process;
+use crate::reservation::is_test_thread;
 
 /// A server's program, and a directory for the files of its clusters.
 #[derive(Clone, Debug)]
@@ -17,7 +20,7 @@ pub struct Testbed {
 }
 
 impl Testbed {
-    /// Runs `program`. Files go beside the running program, because `/tmp` may lack direct I/O.
+    /// Runs `program`. Files go beside the running program, because `/tmp` may lie in memory.
     pub fn new(program: impl AsRef<Path>) -> Self {
         let program = program.as_ref();
         let program = std::path::absolute(program).unwrap_or_else(|_| program.to_owned());
@@ -59,19 +62,29 @@ impl Testbed {
         process::command(&self.program)
     }
 
-    /// A new directory, removed when it is dropped.
+    /// A new directory, removed when it is dropped. Waits until the test is [admitted](admit) for three nodes.
     ///
     /// # Panics
     /// If it cannot be made.
     pub fn new_directory(&self) -> TempDir {
-        let directory = tempfile::Builder::new().prefix("cluster-").tempdir_in(&self.scratch);
+        admit(3);
+        let directory =
+            tempfile::Builder::new().prefix("cluster-").tempdir_in(on_disk(self.scratch.clone()));
         directory.expect("a writable directory")
     }
 
-    /// Lays out a cluster in a new directory, which goes with it. Starts nothing.
+    /// Lays out a cluster in a new directory, which goes with it. Starts nothing, but waits until the test is
+    /// [admitted](admit). A single node counts as two, for its clients or for the nodes that join it.
     pub fn prepare(&self, shape: Shape) -> Cluster {
+        admit(shape.nodes.max(2));
         let directory = self.new_directory();
-        Cluster::new(&self.program, directory.path(), shape).owning(directory)
+        let mut cluster = Cluster::new(&self.program, directory.path(), shape).owning(directory);
+        // The tests' nodes would write some 30 GB of zeros. It is a variable, since older releases would refuse the flag.
+        for node in cluster.nodes().iter_mut().filter(|_| is_test_thread()) {
+            let variable = "SUNSTAR_STORAGE_ZERO_LOG_SEGMENTS".to_owned();
+            node.config_mut().environment.insert(variable, false.to_string());
+        }
+        cluster
     }
 
     /// Starts a new cluster, and waits until each group has a leader that all know.
@@ -86,9 +99,4 @@ impl Testbed {
         cluster.start_all();
         cluster
     }
-}
-
-fn own_directory() -> PathBuf {
-    let program = std::env::current_exe().expect("the kernel knows");
-    program.parent().expect("a file is in a directory").to_owned()
 }

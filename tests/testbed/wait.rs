@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use crate::reservation::is_test_thread;
+
 /// How long anything may take before it counts as failed: a small machine may be running several clusters at
 /// once, on a disk in one of its slow spells.
 pub const TIMEOUT: Duration = Duration::from_secs(90);
@@ -30,13 +32,21 @@ pub fn poll<T>(timeout: Duration, mut attempt: impl FnMut() -> Option<T>) -> Opt
     let begun = Instant::now();
     let mut interval = Duration::from_millis(1);
     loop {
+        let attempted_at = Instant::now();
         let found = attempt();
         if found.is_some() || begun.elapsed() >= timeout {
             return found;
         }
-        std::thread::sleep(interval);
+        // An attempt may run a program or ask every node. A test that waits must leave the CPUs to the others.
+        let rest = if is_test_thread() {
+            REST_MAX.min(4 * attempted_at.elapsed() + begun.elapsed() / 16)
+        } else {
+            Duration::ZERO
+        };
+        std::thread::sleep(interval.max(rest));
         interval = INTERVAL_MAX.min(interval * 2);
     }
 }
 
 const INTERVAL_MAX: Duration = Duration::from_millis(20);
+const REST_MAX: Duration = Duration::from_millis(150);
