@@ -1,8 +1,7 @@
 //! The `sunstar` binary.
 
-/// Why not the system's: see `Cargo.toml`.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: sunstar::io::Allocator = sunstar::io::Allocator;
 
 fn main() -> std::process::ExitCode {
     sunstar::planted::check_choice();

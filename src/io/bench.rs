@@ -38,7 +38,7 @@ impl LogAppender {
     /// # Errors
     /// If the system refuses a ring or a file.
     pub fn open(directory: &Path, segment_bytes: u64) -> io::Result<Self> {
-        let (mut ring, bell) = (Ring::new(256, Features::ALL)?, Bell::new()?);
+        let (mut ring, bell) = (Ring::io_uring(256, Features::ALL)?, Bell::new()?);
         ring.watch(0, &bell, Interest::Readable);
         let disk = Disk::open(directory, segment_bytes, &[], &bell)?;
         let log = Log::new(LogConfig { identity: Identity::default(), segment_bytes, seed: 1 });

@@ -65,9 +65,13 @@ pub struct NodeConfig {
     pub lease_drift_percent: u64,
     /// Bytes of one log segment.
     pub segment_bytes: u64,
+    /// Whether new segments are filled with zeros, and not only allocated.
+    pub zeroes_segments: bool,
     /// How long a core polls after work before it sleeps, µs; 0 sleeps at once, as does `overprovisioned`.
     pub idle_poll_time_us: u64,
-    /// How cores use the kernel.
+    /// Which of the kernel's interfaces the node does its I/O by.
+    pub io_backend: IoBackend,
+    /// Which features of `io_uring` the cores use.
     pub reactor_backend: ReactorBackend,
     /// Has no effect; the setting is still accepted.
     pub task_quota_ms: u64,
@@ -85,7 +89,19 @@ pub struct NodeConfig {
     pub archiver: Option<Archiver>,
 }
 
-/// How cores use the kernel.
+/// Which of the kernel's interfaces a node does its I/O by. Files and durability are the same on both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum IoBackend {
+    /// `io_uring` where the machine allows it, and otherwise `epoll`.
+    Auto,
+    /// `io_uring`, or the node does not start.
+    IoUring,
+    /// `epoll`, and threads for the log. The node makes no call of `io_uring`.
+    Epoll,
+}
+
+/// Which features of `io_uring` the cores use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReactorBackend {
     /// One ring per core, with every feature that the kernel offers.
@@ -203,6 +219,8 @@ impl Default for NodeConfig {
             lease_drift_percent: 0,
             segment_bytes: 64 << 20,
             idle_poll_time_us: 0,
+            zeroes_segments: true,
+            io_backend: IoBackend::Auto,
             reactor_backend: ReactorBackend::IoUring,
             task_quota_ms: 10,
             blocked_reactor_notify_ms: 0,

@@ -5,7 +5,7 @@
 //! | folder | job |
 //! |---|---|
 //! | `node` | checks the machine, starts the cores and stops them |
-//! | `ring` | a core's loop: one `io_uring`, its sockets, and the mesh between cores |
+//! | `ring` | a core's loop: one `io_uring` or `epoll`, its sockets, and the mesh between cores |
 //! | `starting` | answers at the ports until the cores are loaded |
 //! | `data_dir` | the data directory: formatting, recovery, and small files |
 //! | `disk` | a running core's log segments and snapshots |
@@ -29,7 +29,7 @@ mod security;
 mod starting;
 mod system;
 
-pub use config::{CrossGroup, NodeConfig, ReactorBackend, RespAddress, RespConfig};
+pub use config::{CrossGroup, IoBackend, NodeConfig, ReactorBackend, RespAddress, RespConfig};
 pub use data_dir::{
     DataDirError, KeptMap, KeptMapError, RecoverFilesError, core_root, identity_of,
 };
@@ -49,6 +49,7 @@ pub use sunstar_admin::{
 pub use sunstar_peering::{FirstLanes, Founders, Founding, InitialState};
 pub use sunstar_reactor::{CommandId, NotACommandId};
 pub use sunstar_resp::checked_setting;
+pub use system::allocator::Allocator;
 
 // The requests and answers of the administration port.
 pub use sunstar_reactor::{

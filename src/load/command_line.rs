@@ -25,8 +25,9 @@ type SlotRuns = Vec<slot_runs::Run>;
 #[derive(Debug, Args)]
 struct Arguments {
     /// Client addresses of the servers, as comma-separated host:port; one node of a cluster is
-    /// enough. A port alone is on 127.0.0.1.
-    #[arg(long, required = true, value_delimiter = ',', env = "SUNSTAR_LOAD_TARGET", value_parser = ports::target)]
+    /// enough. A port alone is on 127.0.0.1. The Redis protocols have no default.
+    #[arg(default_value = "127.0.0.1:7400", required_if_eq_any = [("protocol", "resp"), ("protocol", "resp-cluster")])]
+    #[arg(long, value_delimiter = ',', env = "SUNSTAR_LOAD_TARGET", value_parser = ports::target)]
     target: Vec<String>,
     /// The wire protocol.
     #[arg(long, value_enum, default_value = "native")]

@@ -75,6 +75,8 @@ pub struct CoreReport {
     /// What its reactor says.
     #[serde(flatten)]
     pub status: CoreStatus,
+    /// `io_uring` or `epoll`.
+    pub io_backend: &'static str,
     /// Calls that waited, moved bytes or woke another core, since the start.
     pub system_calls: u64,
     /// Sockets of any kind.

@@ -95,7 +95,7 @@ Try it:
   sunstar start                        one node in ./sunstar-data, clients on 127.0.0.1:7400
   sunstar put greeting hello           write a key to either of them
   sunstar get greeting                 read it
-  sunstar bench --target HOST:PORT     measure a running cluster
+  sunstar bench                        measure it; --target names another cluster
 
 Start a cluster (on each host, with its own --node-id):
   sunstar start --node-id n1 --data-dir /var/lib/sunstar \\
@@ -167,6 +167,23 @@ mod tests {
             let text = with_meant_flag(error, line.split(' ').map(OsString::from)).to_string();
             assert_eq!(text.contains("--smp"), is_meant, "{text}");
         }
+    }
+
+    #[test]
+    fn what_a_newcomer_types_is_understood() {
+        let name = |line: &str| {
+            let matches = command().try_get_matches_from(line.split(' ')).ok()?;
+            matches.subcommand_name().map(str::to_owned)
+        };
+        assert_eq!(name("sunstar set a b").unwrap(), "put");
+        assert_eq!(name("sunstar del a").unwrap(), "delete");
+        assert_eq!(name("sunstar dev --data-dir d --cpuset 0 --io-backend epoll").unwrap(), "dev");
+        assert_eq!(name("sunstar bench").unwrap(), "bench");
+        assert_eq!(
+            name("sunstar bench --protocol resp"),
+            None,
+            "port 6379 may be somebody's Redis"
+        );
     }
 
     #[test]

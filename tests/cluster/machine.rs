@@ -70,6 +70,7 @@ fn a_node_uses_a_saved_profile_and_ignores_a_damaged_one() {
         fs::write(&path, content).unwrap();
         cluster.start_all();
         let log = cluster.node(0).log_since_start();
+        let in_flight = if log.contains("has no direct I/O") { 1 } else { in_flight };
         assert!(log.contains(&format!("writes_in_flight={in_flight}")), "{log}");
         cluster.node(0).kill();
     }
@@ -129,4 +130,15 @@ fn printed(arguments: &[&str]) -> String {
     let output = testbed().command().args(arguments).output().expect("the program runs");
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).expect("text")
+}
+
+#[test]
+fn a_node_that_zeroes_no_segments_writes_little_at_its_first_start() {
+    let mut cluster = testbed().start_with(ALONE, &["--zero-log-segments=false"]);
+    let node = cluster.node(0);
+    let second = node.config().data_dir.join("core-0/segment-1.log");
+    wait_for("a second segment is ready", || second.exists().then_some(()));
+    let counts = fs::read_to_string(format!("/proc/{}/io", node.process().pid())).unwrap();
+    let written = counts.lines().find_map(|line| line.strip_prefix("wchar: ")).unwrap();
+    assert!(written.parse::<u64>().unwrap() < 16 << 20, "{written}");
 }

@@ -1,20 +1,24 @@
-//! The cores' loop, with and without the features of newer kernels.
+//! The cores' loop, on epoll, and with and without the features of newer kernels.
 
 use std::io::Write;
 use std::net::TcpStream;
 
 use serde_json::Value;
 use sunstar_test_appends::{append_during, assert_all_found};
+use sunstar_testbed::machine::{or_stand_aside, without_io_uring};
 use sunstar_testbed::resp::Connection;
-use sunstar_testbed::{Shape, wait_until};
+use sunstar_testbed::{Node, Shape, wait_until};
 
 use crate::resp::start;
-use crate::support::testbed;
+use crate::support::{connect, testbed};
+
+/// The default, which the testbed turns off.
+const ZEROS: &str = "--zero-log-segments=true";
 
 #[test]
 fn a_cluster_with_the_features_of_linux_5_11_survives_a_kill() {
-    let mut cluster =
-        testbed().start_with(Shape { nodes: 3, smp: 2 }, &["--reactor-backend=io_uring-basic"]);
+    let mut cluster = testbed()
+        .start_with(Shape { nodes: 3, smp: 2 }, &["--reactor-backend=io_uring-basic", ZEROS]);
     let targets = cluster.targets();
     let ledgers = append_during(&targets, 4, |progress| {
         progress.await_more("at first", 20);
@@ -25,8 +29,72 @@ fn a_cluster_with_the_features_of_linux_5_11_survives_a_kill() {
 }
 
 #[test]
+fn directories_move_between_the_back_ends_under_load() {
+    let mut cluster =
+        testbed().start_with(Shape { nodes: 3, smp: 2 }, &["--io-backend=epoll", ZEROS]);
+    assert!(cluster.all().iter().all(|node| backend_of(node) == "epoll"));
+    let targets = cluster.targets();
+    let ledgers = append_during(&targets, 4, |progress| {
+        for backends in [["auto", "auto", "epoll"], ["epoll"; 3]] {
+            progress.await_more("before all are killed", 20);
+            cluster.kill_all();
+            for (node, backend) in cluster.nodes().iter_mut().zip(backends) {
+                node.config_mut().set("io-backend", backend);
+            }
+            cluster.start_all();
+        }
+        progress.await_more("at the end", 20);
+    });
+    assert_all_found(&targets, &ledgers);
+    cluster.assert_replicas_agree();
+}
+
+#[test]
+fn where_io_uring_is_refused_a_node_runs_on_epoll_and_says_so_unless_it_demands_io_uring() {
+    let mut cluster = testbed().prepare(Shape { nodes: 1, smp: 2 });
+    without_io_uring(|| {
+        for subcommand in ["check", "start"] {
+            let (status, said) =
+                cluster.node(0).config().run(subcommand, &["--io-backend=io_uring"]);
+            assert!(status.code() == Some(1) && said.contains("seccomp"), "{said}");
+        }
+        let (status, said) = cluster.node(0).config().run("check", &[]);
+        assert!(status.success() && said.contains("runs on epoll"), "{said}");
+        cluster.start_all();
+        connect(&cluster).put(b"key", b"value").unwrap();
+    });
+    assert_eq!(cluster.node(0).log().matches("running on epoll").count(), 1);
+    let admin = format!("--admin-addr={}", cluster.node(0).config().admin);
+    let shown = testbed().command().args(["ctl", "status", &admin]).output().unwrap();
+    assert!(String::from_utf8_lossy(&shown.stdout).contains("n1 runs on epoll"), "{shown:?}");
+    assert!(cluster.node(0).terminate().success());
+}
+
+fn backend_of(node: &Node) -> Value {
+    serde_json::from_str::<Value>(&node.get("/status").1).expect("JSON")["cores"][0]["io_backend"]
+        .take()
+}
+
+fn is_on_io_uring(node: &Node) -> bool {
+    let found = if backend_of(node) == "io_uring" { Ok(()) } else { Err("the node runs on epoll") };
+    or_stand_aside(found).is_some()
+}
+
+#[test]
+fn a_node_leaves_locked_memory_for_the_other_processes_of_its_user() {
+    let mut cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    if is_on_io_uring(cluster.node(0)) {
+        let pinned = cluster.node(0).process().status_field("VmPin").unwrap();
+        assert!(pinned.trim_end_matches(" kB").parse::<u64>().unwrap() <= 512, "{pinned}");
+    }
+}
+
+#[test]
 fn a_turn_takes_about_one_system_call() {
     let (mut cluster, doors) = start(Shape { nodes: 1, smp: 1 }, false);
+    if !is_on_io_uring(cluster.node(0)) {
+        return;
+    }
     let mut redis = Connection::connect(doors[0]);
     let mut counts = || {
         let status: Value = serde_json::from_str(&cluster.node(0).get("/status").1).expect("JSON");

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
+use sunstar_testbed::machine::or_stand_aside;
 use sunstar_testbed::{Shape, wait_until};
 
 use crate::support::testbed;
@@ -71,9 +72,13 @@ fn start_with_limit(limit: &str) -> Option<String> {
 
 #[test]
 fn what_a_limit_forbids_is_named_and_not_tried_for_ever() {
-    // It is enough for a node, but some kernels count the rings of all processes of a user against it.
-    if let Some(said) = start_with_limit("ulimit -l 64") {
-        assert!(said.contains("ulimit -l") && said.lines().count() < 5, "{said}");
+    assert_eq!(start_with_limit("ulimit -l 0"), None, "it falls back to epoll");
+    // That is enough for a node, but some kernels count the rings of all processes of a user against it.
+    if let Some(said) = start_with_limit("ulimit -l 64; export SUNSTAR_REACTOR_IO_BACKEND=io_uring")
+    {
+        assert!(said.lines().count() < 5, "{said}");
+        let is_allowed = if said.contains("seccomp") { Err("it is refused") } else { Ok(()) };
+        assert!(or_stand_aside(is_allowed).is_none() || said.contains("ulimit -l"), "{said}");
     }
     let said = start_with_limit("ulimit -n 50").expect("no room for one client");
     assert!(said.contains("50 are allowed") && said.contains("ulimit -n"), "{said}");

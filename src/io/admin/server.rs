@@ -1,6 +1,6 @@
 //! Runs the administration port's connections, as tasks of one glommio executor per node.
 //!
-//! glommio does not start with less than 512 KiB of lockable memory. There each connection gets a plain thread instead.
+//! glommio needs `io_uring` and 512 KiB of lockable memory. Without them each connection gets a plain thread instead.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -82,9 +82,12 @@ impl Server {
         cluster: ClusterId,
         inbox: Inbox,
         with_usage: fn(Host) -> Host,
+        allows_io_uring: bool,
     ) -> io::Result<Self> {
         let (connections, arrivals) = flume::unbounded();
-        threads::spawn("admin", move || run(&arrivals))?;
+        threads::spawn("admin", move || {
+            if allows_io_uring { run_tasks(&arrivals) } else { run_threads(&arrivals) }
+        })?;
         Ok(Self { cluster, connections, inbox: Arc::new(inbox), with_usage })
     }
 
@@ -108,7 +111,7 @@ impl Server {
     }
 }
 
-fn run(arrivals: &flume::Receiver<(TcpStream, Visit)>) {
+fn run_tasks(arrivals: &flume::Receiver<(TcpStream, Visit)>) {
     let builder =
         LocalExecutorBuilder::new(Placement::Unbound).preempt_timer(TIME_SLICE).io_memory(0);
     match builder.make() {
@@ -119,11 +122,15 @@ fn run(arrivals: &flume::Receiver<(TcpStream, Visit)>) {
         }),
         Err(error) => {
             tracing::info!(target: LOG_TARGET, %error, "the administration port uses a thread per connection");
-            for (stream, visit) in arrivals {
-                if let Err(error) = as_thread(stream, visit) {
-                    tracing::warn!(target: LOG_TARGET, %error, "administration connection not accepted");
-                }
-            }
+            run_threads(arrivals);
+        }
+    }
+}
+
+fn run_threads(arrivals: &flume::Receiver<(TcpStream, Visit)>) {
+    for (stream, visit) in arrivals {
+        if let Err(error) = as_thread(stream, visit) {
+            tracing::warn!(target: LOG_TARGET, %error, "administration connection not accepted");
         }
     }
 }

@@ -10,11 +10,11 @@ use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, Sender, SyncSender};
 
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{Advice, fadvise};
 use sunstar_base::Micros;
 use sunstar_wal::BLOCK;
 
-use crate::system::{BlockMemory, Clock, threads};
+use crate::system::{BlockMemory, Clock, direct_io, threads};
 
 /// The most pieces that wait for the consumer, beside the one being read. With none, two buffers go
 /// round.
@@ -128,12 +128,12 @@ impl From<io::Error> for Stop {
 
 impl Pieces {
     fn read(&self, path: &Path, durably: bool) -> Result<(), Stop> {
-        let flags = OFlags::RDONLY | OFlags::DIRECT | OFlags::CLOEXEC;
-        let opened = rustix::fs::open(path, flags, Mode::empty()).map_err(io::Error::from)?;
-        let mut file = File::from(opened);
+        let mut file = direct_io::open(File::options().read(true), 0, path)?;
         if durably {
             // The process that wrote the file is gone, so nothing changes it after this flush.
             file.sync_data()?;
+            // Without direct I/O, the page cache may still show a write that the disk has failed.
+            _ = fadvise(&file, 0, None, Advice::DontNeed);
         }
         let mut left = usize::try_from(file.metadata()?.len()).expect("a file that fits memory");
         loop {
@@ -175,8 +175,7 @@ mod tests {
 
     #[test]
     fn files_of_any_length_come_whole_and_in_order() {
-        let tree = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
-        let directory = tempfile::tempdir_in(tree).expect("the tree is writable");
+        let directory = sunstar_testbed::machine::directory_on_disk();
         let lengths = [0, 1, BLOCK, 3 * BLOCK - 1, READ_BYTES + 5, 7];
         let content = |length: usize| (0..=250).cycle().take(length).collect::<Vec<u8>>();
         let paths: Vec<PathBuf> =
@@ -201,8 +200,7 @@ mod tests {
 
     #[test]
     fn a_missing_file_is_an_error_in_its_turn() {
-        let tree = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
-        let directory = tempfile::tempdir_in(tree).expect("the tree is writable");
+        let directory = sunstar_testbed::machine::directory_on_disk();
         let there = directory.path().join("there");
         std::fs::write(&there, b"something").expect("written");
         let files = vec![there, directory.path().join("missing")];

@@ -25,12 +25,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Receiver;
 
-use rustix::fs::{FallocateFlags, fallocate};
 use sunstar_base::Micros;
 use sunstar_wal::SegmentId;
 
 use super::files::{create_direct, open_segment, segment_name, sync_directory, write_blocks};
-use crate::system::{Bell, BlockMemory, Clock, Flag, Mailbox, Worker, die, is_disk_full};
+use crate::system::{
+    Bell, BlockMemory, Clock, Flag, Mailbox, Worker, die, direct_io, is_disk_full,
+};
 
 /// Bytes zeroed at a time: a log write that comes meanwhile waits for them.
 pub(super) const ZEROES: usize = 64 << 10;
@@ -134,11 +135,14 @@ pub(crate) fn create_first_segment(
     directory: &Path,
     segment: SegmentId,
     length: u64,
+    is_zeroed: bool,
 ) -> io::Result<()> {
     let clock = Clock::start();
     let until = clock.now() + FIRST_TIME_MAX;
-    create_segment(directory, segment, (length, FIRST_ZEROES), |_, _| Ok(clock.now() < until))
-        .map(drop)
+    create_segment(directory, segment, (length, FIRST_ZEROES), |_, _| {
+        Ok(is_zeroed && clock.now() < until)
+    })
+    .map(drop)
 }
 
 /// Creates a segment durably, or leaves nothing of it. After each slice of zeros `go_on` is told how many bytes are
@@ -169,14 +173,14 @@ fn write_zeroes(
     go_on: impl Fn(u64, Micros) -> io::Result<bool>,
 ) -> io::Result<()> {
     let file = create_direct(path)?;
-    fallocate(&file, FallocateFlags::empty(), 0, length)?;
+    let is_allocated = direct_io::allocate(&file, length)?;
     let (clock, mut zeroes) = (Clock::start(), BlockMemory::default());
     zeroes.make_room(slice);
     for offset in (0..length).step_by(slice) {
         let count = usize::try_from(length - offset).map_or(slice, |left| left.min(slice));
         let began = clock.now();
         write_blocks(&file, &zeroes[..count], offset)?;
-        if !go_on(offset + count as u64, clock.now().since(began))? {
+        if !go_on(offset + count as u64, clock.now().since(began))? && is_allocated {
             break;
         }
     }
@@ -198,8 +202,7 @@ mod tests {
 
     #[test]
     fn a_hurried_segment_does_not_wait_for_the_zeros_of_those_before_it() {
-        let directory =
-            tempfile::tempdir_in(concat!(env!("CARGO_MANIFEST_DIR"), "/../..")).unwrap();
+        let directory = sunstar_testbed::machine::directory_on_disk();
         let mut creator =
             Creator::start(directory.path(), ZEROES as u64, &Bell::new().unwrap()).unwrap();
         (1..=3).for_each(|segment| creator.order(SegmentId(segment)));

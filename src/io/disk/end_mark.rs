@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use sunstar_base::Time;
 use sunstar_wal::{BLOCK, BatchNumber, EndMark, EndMarkWrite, LogConfig};
@@ -17,7 +17,7 @@ pub(super) const TAG: u64 = u64::MAX;
 /// The end mark of a running core's log.
 pub(super) struct EndMarkFile {
     mark: EndMark,
-    file: Rc<File>,
+    file: Arc<File>,
 }
 
 impl EndMarkFile {
@@ -30,7 +30,7 @@ impl EndMarkFile {
                 tracing::warn!(%directory, %error, "the log has no end mark until the next start");
                 return Ok(None);
             }
-            opened => Rc::new(opened?),
+            opened => Arc::new(opened?),
         };
         sync_directory(directory)?;
         Ok(Some(Self { mark, file }))

@@ -2,11 +2,13 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use sunstar_base::{GroupId, Index};
 use sunstar_wal::{EndMark, SegmentId};
+
+use crate::system::direct_io;
 
 /// The flag that makes each log write durable when it completes. Into blocks written before, one
 /// operation is cheaper than a write and a flush. Not `O_SYNC`, which `rustix` calls by this name:
@@ -37,18 +39,18 @@ pub fn snapshot_of(name: &str) -> Option<(GroupId, Index)> {
 
 pub(super) fn open_segment(directory: &Path, segment: SegmentId) -> io::Result<File> {
     let path = directory.join(segment_name(segment));
-    File::options().read(true).write(true).custom_flags(libc::O_DIRECT | SYNCING).open(path)
+    direct_io::open(File::options().read(true).write(true), SYNCING, &path)
 }
 
 /// Opens the log's end mark for durable writes, and creates it empty if it is missing.
 pub(super) fn open_end_mark(directory: &Path) -> io::Result<File> {
-    let (path, flags) = (directory.join(EndMark::FILE), libc::O_DIRECT | SYNCING);
-    File::options().write(true).create(true).truncate(false).custom_flags(flags).open(path)
+    let path = directory.join(EndMark::FILE);
+    direct_io::open(File::options().write(true).create(true).truncate(false), SYNCING, &path)
 }
 
 /// Creates an empty file for direct writes.
 pub(super) fn create_direct(path: &Path) -> io::Result<File> {
-    File::options().write(true).create(true).truncate(true).custom_flags(libc::O_DIRECT).open(path)
+    direct_io::open(File::options().write(true).create(true).truncate(true), 0, path)
 }
 
 /// Writes aligned blocks. A short write means that the disk is full.

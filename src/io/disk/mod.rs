@@ -16,7 +16,6 @@ mod timing;
 use std::fs::File;
 use std::io;
 use std::path::Path;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
@@ -49,7 +48,7 @@ const SPACE_PERIOD: Micros = Micros::from_secs(1);
 pub(super) struct Disk {
     segment_bytes: u64,
     /// Segments ready to be written.
-    files: VecMap<SegmentId, Rc<File>>,
+    files: VecMap<SegmentId, Arc<File>>,
     /// Absent before `open_end_mark`, and if the disk had no room for the file.
     end_mark: Option<EndMarkFile>,
     /// The reads and writes that the next `submit` gives the ring.
@@ -72,7 +71,7 @@ impl Disk {
         segments: &[SegmentId],
         bell: &Arc<Bell>,
     ) -> io::Result<Self> {
-        let open = |&segment| Ok((segment, Rc::new(open_segment(directory, segment)?)));
+        let open = |&segment| Ok((segment, Arc::new(open_segment(directory, segment)?)));
         let (done, snapshots_done) = Mailbox::new(bell);
         let mut snapshots = SnapshotFiles::new(directory);
         let place = directory.to_owned();
@@ -179,7 +178,7 @@ impl Disk {
     pub(super) fn poll(&mut self) -> Option<Input<'static>> {
         match self.creator.poll() {
             Some((segment, Some(file))) => {
-                self.files.insert(segment, Rc::new(file));
+                self.files.insert(segment, Arc::new(file));
                 Some(Input::SegmentReady { segment })
             }
             Some((segment, None)) => Some(Input::SegmentFailed { segment }),

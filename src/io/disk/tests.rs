@@ -16,8 +16,7 @@ const SEGMENT_BYTES: u64 = (ZEROES + 3 * BLOCK) as u64;
 
 /// Runs `test` with a disk in a directory of its own.
 fn with_disk(test: impl FnOnce(&Path, Disk)) {
-    let directory = tempfile::tempdir_in(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
-        .expect("the tree is writable");
+    let directory = sunstar_testbed::machine::directory_on_disk();
     test(directory.path(), open(directory.path(), &[]));
 }
 
@@ -41,7 +40,7 @@ fn prepared(disk: &mut Disk, wanted: SegmentId) {
 
 /// Carries out the queued writes and reads on a small ring.
 fn transfer(disk: &mut Disk, mut take: impl FnMut(Input<'_>)) {
-    let (mut ring, mut completions) = (Ring::new(8, Features::ALL).unwrap(), Vec::new());
+    let (mut ring, mut completions) = (Ring::for_test(Features::ALL), Vec::new());
     let mut left = disk.queued.len();
     disk.submit(&mut ring);
     while left > 0 {
@@ -147,7 +146,7 @@ fn a_prepared_segment_is_whole_and_keeps_what_is_written() {
 fn a_first_segment_is_there_before_the_disk_is_opened() {
     with_disk(|path, _| {
         let segment = SegmentId(0);
-        create_first_segment(path, segment, SEGMENT_BYTES).expect("room");
+        create_first_segment(path, segment, SEGMENT_BYTES, true).expect("room");
         let metadata = fs::metadata(path.join(segment_name(segment))).expect("there");
         assert_eq!(metadata.len(), SEGMENT_BYTES);
         assert!(metadata.blocks() * 512 >= SEGMENT_BYTES, "all of it is allocated");

@@ -11,10 +11,10 @@ use sunstar_raft::Lease;
 use sunstar_reactor::{CommandId, Input, Reactor, ReactorConfig};
 use sunstar_wal::{SegmentId, Superblock};
 
+use super::backend::core_io_uring;
 use super::disk_profile::LOG_WRITES_IN_FLIGHT_MAX;
 use super::error::RunError;
-use super::preflight::{open_ring, ring_entries};
-use crate::config::{NodeConfig, ReactorBackend};
+use crate::config::NodeConfig;
 use crate::data_dir::{Found, recover};
 use crate::disk::{Disk, create_first_segment};
 use crate::ring::{Core, Listeners, Mesh, Node, Parts};
@@ -82,12 +82,9 @@ impl Start {
     }
 
     fn ring(&self) -> Result<Ring, RunError> {
-        let config = &self.node.config;
-        let wanted = match config.reactor_backend {
-            ReactorBackend::IoUring => Features::ALL,
-            ReactorBackend::IoUringBasic => Features::NONE,
+        let Some(ring) = core_io_uring(&self.node.config)? else {
+            return Ring::epoll().map_err(|source| RunError::Core { core: self.id, source });
         };
-        let ring = open_ring(ring_entries(config.smp), wanted)?;
         let Features { messages, multishot, deferred } = ring.features();
         tracing::debug!(core = %self.id, messages, multishot, deferred, "io_uring");
         Ok(ring)
@@ -107,7 +104,8 @@ impl Start {
         let progress = &node.starting.progress;
         progress.log_begins();
         let segment = SegmentId(0);
-        let made = create_first_segment(&self.directory, segment, node.config.segment_bytes);
+        let NodeConfig { segment_bytes, zeroes_segments, .. } = node.config;
+        let made = create_first_segment(&self.directory, segment, segment_bytes, zeroes_segments);
         progress.log_begun();
         match made {
             // The reactor asks for a segment until there is room, and reports the full disk

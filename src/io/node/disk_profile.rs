@@ -13,7 +13,7 @@ use sunstar_base::Micros;
 use sunstar_base::collections::ColdSort;
 use sunstar_wal::BLOCK;
 
-use super::preflight::create_durable;
+use super::file_system::create_durable;
 use crate::data_dir::{DataDirError, create_directory, replace_file};
 use crate::system::{BlockMemory, Clock};
 

@@ -1,11 +1,13 @@
 //! Launches a node: checks, opens, recovers, runs its cores, and stops them in order.
 
+mod backend;
 mod bootstrap;
 mod check;
 mod core_start;
 mod crash;
 mod disk_profile;
 mod error;
+mod file_system;
 mod last_resort;
 mod lost_password;
 mod lost_quorum;
@@ -20,22 +22,38 @@ pub use self::check::{Finding, Grade, check_machine};
 use self::core_start::Start;
 pub use self::disk_profile::DiskProfile;
 pub use self::error::RunError;
+use self::file_system::{PAGE_CACHE_ADVICE, WritePath, check_disk};
 pub use self::lost_password::reset_default_user;
 pub use self::lost_quorum::{OfflineNode, RecoverQuorumError};
-pub use self::preflight::{PreflightError, preflight};
-use self::preflight::{bind, check_disk, check_settings, check_system};
+pub use self::preflight::PreflightError;
+use self::preflight::{bind, check_settings, check_system};
 pub use self::signals::on_hangup;
 use sunstar_base::CoreId;
 use sunstar_reactor::CommandId;
 
 use super::config::NodeConfig;
 use super::data_dir::{
-    DataDirError, KeptMap, LockedDir, PeersFile, check_no_rival, create_directory, kept_map, newer,
-    read_users, rehome, with_kept_skips,
+    DataDir, DataDirError, KeptMap, LockedDir, PeersFile, check_no_rival, create_directory,
+    kept_map, newer, read_users, rehome, with_kept_skips,
 };
 use super::ring::{Listeners, Node, Sleeper, mesh};
 use super::starting::{Ports, Starting};
 use super::system::{Clock, is_disk_full};
+
+/// Checks that a node could start with `config`. Changes nothing but the existence of the data
+/// directory.
+///
+/// # Errors
+/// If the node could not start.
+pub fn preflight(config: &NodeConfig) -> Result<(), PreflightError> {
+    check_settings(config)?;
+    check_system(config)?;
+    backend::choose(config.io_backend)?;
+    create_directory(&config.data_dir)?;
+    check_disk(&config.data_dir)?;
+    DataDir::check(config)?;
+    bind(config).map(drop)
+}
 
 /// Runs a node until SIGTERM or SIGINT: formats its data directory at the first start, recovers,
 /// serves, and stops in order.
@@ -67,8 +85,12 @@ fn serve<F: FnOnce()>(
 ) -> Result<(), RunError> {
     check_settings(&config)?;
     check_system(&config)?;
+    config.io_backend = backend::choose(config.io_backend)?;
     create_directory(&config.data_dir)?;
-    check_disk(&config.data_dir).map_err(RunError::from)?;
+    let write_path = check_disk(&config.data_dir)?;
+    if write_path == WritePath::PageCache {
+        tracing::warn!("the data directory has no direct I/O. {PAGE_CACHE_ADVICE}");
+    }
     let locked = LockedDir::new(&config)?;
     check_no_rival(&config.data_dir)?;
     let mut listeners = bind(&config)?;
@@ -100,7 +122,12 @@ fn serve<F: FnOnce()>(
     announce(&node, &listeners);
     let finished = started(node.clone())?;
     early_signals.inspect(signal_hook::iterator::Handle::close);
-    let writes_in_flight = disk_profile::log_writes_in_flight(&node.config.data_dir);
+    let writes_in_flight = match write_path {
+        WritePath::Direct => disk_profile::log_writes_in_flight(&node.config.data_dir),
+        // The page cache reports a failed write once for each open file. Another write in flight could take that error,
+        // and the lost one would be acknowledged.
+        WritePath::PageCache | WritePath::Unknown => 1,
+    };
     let mut cores = Vec::new();
     for (id, mesh) in (0..).map(CoreId).zip(meshes) {
         let start = Start {

@@ -31,8 +31,7 @@ struct Served {
 impl Served {
     /// Node n1 of two; the other is not there.
     fn start() -> Self {
-        let tree = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
-        let directory = tempfile::tempdir_in(tree).expect("the tree is writable");
+        let directory = sunstar_testbed::machine::directory_on_disk();
         let config = config(directory.path().join("data"));
         let mut served = Self::start_with(config);
         served.directory = Some(directory);
@@ -215,8 +214,7 @@ fn a_client_is_served_by_the_core_of_the_group_it_names() {
     reason = "the client waits while this thread starts the cores"
 )]
 fn a_client_that_waits_before_the_cores_run_is_let_in() {
-    let directory = tempfile::tempdir_in(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
-        .expect("the tree is writable");
+    let directory = sunstar_testbed::machine::directory_on_disk();
     let config = NodeConfig { smp: 8, ..config(directory.path().join("data")) };
     let (address, mut client) = (config.client_addr, None);
     let served = serve(config, &[], |node| {

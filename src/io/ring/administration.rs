@@ -143,6 +143,7 @@ impl Core {
             if detail == Detail::Usage { self.reactor.take_usage() } else { CoreUsage::default() };
         CoreReport {
             status: self.reactor.status(detail == Detail::Hashes),
+            io_backend: self.ring.backend(),
             system_calls: calls::so_far(),
             connections: self.sockets.len(),
             client_buffers_bytes: self.sockets.buffers.clients(),

@@ -41,8 +41,8 @@ impl Sleeper {
         fence(Ordering::SeqCst);
         if self.asleep.load(Ordering::Relaxed) && self.asleep.swap(false, Ordering::SeqCst) {
             match self.address.get() {
-                Some(address) => ring.wake(core, address),
-                None => self.bell.ring(),
+                Some(address) if ring.features().messages => ring.wake(core, address),
+                _ => self.bell.ring(),
             }
         }
     }
@@ -193,10 +193,10 @@ impl Mesh {
 
     /// Has other cores wake this one through `ring`, if the kernel can do that.
     pub(super) fn listen_on(&self, ring: &Ring) -> io::Result<()> {
-        if ring.features().messages {
+        if let Some(address) = ring.address()? {
             self.sleepers[usize::from(self.me.0)]
                 .address
-                .set(ring.address()?)
+                .set(address)
                 .expect("a core has one ring");
         }
         Ok(())

@@ -12,6 +12,7 @@ use sunstar_placement::ShardMap;
 use sunstar_reactor::AdminOutcome;
 
 use super::shared::Node;
+use crate::config::IoBackend;
 use crate::sampler::{Sampler, with_usage};
 use crate::system::Mailbox;
 
@@ -41,6 +42,7 @@ impl Questions {
     pub(super) fn start(node: &Node) -> io::Result<Self> {
         let (mailbox, queries) = Mailbox::new(node.bell(CoreId(0)));
         let inbox = Inbox::new(move |query| mailbox.post(query));
+        let allows_io_uring = node.config.io_backend != IoBackend::Epoll;
         Ok(Self {
             _sampler: Sampler::start(
                 &node.config,
@@ -48,7 +50,7 @@ impl Questions {
                 node.starting.progress.clone(),
                 inbox.clone(),
             )?,
-            server: Server::start(node.config.cluster, inbox, with_usage)?,
+            server: Server::start(node.config.cluster, inbox, with_usage, allows_io_uring)?,
             queries,
             operations: Tickets::new(),
             reports: Tickets::new(),

@@ -52,7 +52,7 @@ impl Core {
         let mut now = self.node.clock.now();
         let until = now + span.min(at_most);
         while now < until {
-            if self.mesh.has_letters() || self.ring.is_ready() && self.ring.wait(Wait::NOT) {
+            if self.mesh.has_letters() || self.ring.poll() {
                 return true;
             }
             std::hint::spin_loop();

@@ -1,6 +1,6 @@
 //! A core's `io_uring`. It owns the memory of each operation until that completes, which makes it safe to use.
 //!
-//! Operations are queued, and [`Ring::wait`] submits them all and waits in one system call. Linux 5.11 is enough;
+//! Operations are queued, and [`Uring::wait`] submits them all and waits in one system call. Linux 5.11 is enough;
 //! [`Features`] lists what is used of later kernels.
 //!
 //! Source: `io_uring(7)`, `io_uring_enter(2)`.
@@ -9,20 +9,17 @@
     reason = "the kernel is given addresses that it uses after the call returns"
 )]
 
-use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
-use std::rc::Rc;
 use std::time::Duration;
 
 use io_uring::squeue::{Entry, Flags};
 use io_uring::types::{Fd, SubmitArgs, Timespec};
 use io_uring::{EnterFlags, IoUring, Probe, cqueue, opcode};
-use sunstar_base::Micros;
 
-use super::block_memory::BlockMemory;
 use super::calls;
 use super::failure::die;
+use super::operations::{Completion, Interest, TAG_MAX, Transfer, Wait};
 use super::receive_buffers::{Buffer, GROUP, ReceiveBuffers};
 
 /// What a ring uses beyond Linux 5.11.
@@ -43,52 +40,8 @@ impl Features {
     pub(crate) const NONE: Self = Self { messages: false, multishot: false, deferred: false };
 }
 
-/// What a descriptor is watched for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Interest {
-    Readable,
-    Writable,
-    /// Receives all bytes that arrive, until it is cancelled. Needs [`Features::multishot`].
-    Bytes,
-}
-
-/// A direct read or write of `memory[..length]`.
-pub(crate) struct Transfer {
-    pub(crate) tag: u64,
-    pub(crate) is_write: bool,
-    pub(crate) file: Rc<File>,
-    pub(crate) offset: u64,
-    pub(crate) memory: BlockMemory,
-    pub(crate) length: usize,
-}
-
-/// The result of an operation, with the tag that it was given.
-pub(crate) enum Completion {
-    /// A read would not block, or a watch for input has ended for another reason.
-    Readable(u64),
-    Writable(u64),
-    Received(u64, Buffer),
-    /// A watch for bytes has ended because the connection failed.
-    Broken(u64, io::Error),
-    Sent(u64, Vec<u8>, io::Result<usize>),
-    Transferred(Transfer, io::Result<usize>),
-    /// A [`Ring::wake`] failed.
-    NotWoken(u64),
-}
-
-/// When [`Ring::wait`] returns: after `events` events, or after the time `at_most`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Wait {
-    pub(crate) events: u32,
-    pub(crate) at_most: Micros,
-}
-
-impl Wait {
-    pub(crate) const NOT: Self = Self { events: 0, at_most: Micros(0) };
-}
-
 /// The top bits of `user_data` say what completed; the rest is a tag, or a place in `held`.
-const TAG_BITS: u32 = 60;
+const TAG_BITS: u32 = TAG_MAX.count_ones();
 const READABLE: u64 = Interest::Readable as u64;
 const WRITABLE: u64 = Interest::Writable as u64;
 const BYTES: u64 = Interest::Bytes as u64;
@@ -106,7 +59,7 @@ enum Held {
     Transfer(Transfer),
 }
 
-pub(crate) struct Ring {
+pub(crate) struct Uring {
     queues: IoUring,
     features: Features,
     enter_flags: u32,
@@ -120,16 +73,11 @@ pub(crate) struct Ring {
     /// Descriptors to close after the next submission. Queued operations may name them, so their
     /// numbers must not be reused yet.
     closing: Vec<OwnedFd>,
-    completions: Vec<Completion>,
+    pub(super) completions: Vec<Completion>,
 }
 
-impl Ring {
-    /// The highest tag.
-    pub(crate) const TAG_MAX: u64 = (1 << TAG_BITS) - 1;
-
-    /// A ring for this thread, with those of the `wanted` features that the kernel has. More than `entries`
-    /// operations in a turn cost another system call.
-    pub(crate) fn new(entries: u32, wanted: Features) -> io::Result<Self> {
+impl Uring {
+    pub(super) fn new(entries: u32, wanted: Features) -> io::Result<Self> {
         let plain = IoUring::builder().setup_cqsize(4 * entries).clone();
         let deferring = || {
             plain
@@ -144,11 +92,7 @@ impl Ring {
             Some(queues) => (queues, true),
             None => (plain.build(entries)?, false),
         };
-        if !queues.params().is_feature_ext_arg() {
-            return Err(io::Error::from_raw_os_error(libc::ENOSYS));
-        }
-        let mut probe = Probe::new();
-        queues.submitter().register_probe(&mut probe)?;
+        let probe = probe(&queues)?;
         // Multishot receives cannot be probed for, but came in the same release as this operation.
         let multishot = wanted.multishot && probe.is_supported(opcode::SendZc::CODE);
         let buffers = multishot.then(|| ReceiveBuffers::register(&queues).ok()).flatten();
@@ -169,18 +113,16 @@ impl Ring {
         })
     }
 
-    pub(crate) const fn features(&self) -> Features {
+    pub(super) const fn features(&self) -> Features {
         self.features
     }
 
-    /// A descriptor by which other rings can [`wake`](Self::wake) this one.
-    pub(crate) fn address(&self) -> io::Result<OwnedFd> {
+    pub(super) fn address(&self) -> io::Result<OwnedFd> {
         // SAFETY: the ring owns the descriptor, and outlives this borrow.
         unsafe { BorrowedFd::borrow_raw(self.queues.as_raw_fd()) }.try_clone_to_owned()
     }
 
-    /// Watches a descriptor, which is to be closed by [`close`](Self::close).
-    pub(crate) fn watch(&mut self, tag: u64, what: impl AsFd, interest: Interest) {
+    pub(super) fn watch(&mut self, tag: u64, what: impl AsFd, interest: Interest) {
         let fd = Fd(what.as_fd().as_raw_fd());
         let entry = match interest {
             Interest::Readable => opcode::PollAdd::new(fd, libc::POLLIN as u32).build(),
@@ -190,19 +132,16 @@ impl Ring {
         self.push(&entry.user_data(user_data(interest as u64, tag)));
     }
 
-    /// Ends a watch. Its last completion still follows, and bytes may come before that.
-    pub(crate) fn cancel(&mut self, tag: u64, interest: Interest) {
+    pub(super) fn cancel(&mut self, tag: u64, interest: Interest) {
         let entry = opcode::AsyncCancel::new(user_data(interest as u64, tag)).build();
         self.push(&entry.user_data(user_data(IGNORED, 0)));
     }
 
-    /// Closes a descriptor once the queued operations are submitted.
-    pub(crate) fn close(&mut self, descriptor: OwnedFd) {
+    pub(super) fn close(&mut self, descriptor: OwnedFd) {
         self.closing.push(descriptor);
     }
 
-    /// Sends as much as the socket takes at once. The completion is not an event: it ends no wait.
-    pub(crate) fn send(&mut self, tag: u64, socket: impl AsFd, bytes: Vec<u8>) {
+    pub(super) fn send(&mut self, tag: u64, socket: impl AsFd, bytes: Vec<u8>) {
         let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let entry = opcode::Send::new(Fd(socket.as_fd().as_raw_fd()), bytes.as_ptr(), length);
         self.hold(
@@ -212,7 +151,7 @@ impl Ring {
         self.immediate += 1;
     }
 
-    pub(crate) fn transfer(&mut self, mut transfer: Transfer) {
+    pub(super) fn transfer(&mut self, mut transfer: Transfer) {
         let (fd, memory) =
             (Fd(transfer.file.as_raw_fd()), transfer.memory[..transfer.length].as_mut_ptr());
         let length = u32::try_from(transfer.length).expect("a batch is far below 4 GiB");
@@ -224,21 +163,19 @@ impl Ring {
         self.hold(entry, Held::Transfer(transfer));
     }
 
-    /// Gives another ring an event. Needs [`Features::messages`].
-    pub(crate) fn wake(&mut self, tag: u64, address: &OwnedFd) {
+    pub(super) fn wake(&mut self, tag: u64, address: &OwnedFd) {
         let entry =
             opcode::MsgRingData::new(Fd(address.as_raw_fd()), 0, user_data(IGNORED, 0), None);
         self.push(&entry.build().flags(Flags::SKIP_SUCCESS).user_data(user_data(WAKE, tag)));
     }
 
-    pub(crate) fn recycle(&mut self, buffer: Buffer) {
+    pub(super) fn recycle(&mut self, buffer: Buffer) {
         self.buffers.as_mut().expect("it came from them").recycle(buffer);
     }
 
-    /// Submits what is queued, and waits. Returns whether any event came; it may return early without one.
-    pub(crate) fn wait(&mut self, wait: Wait) -> bool {
+    pub(super) fn wait(&mut self, wait: Wait) -> bool {
         // `push` submits a full queue early, which may already have brought events.
-        let has_events = self.completions.iter().any(|it| !matches!(it, Completion::Sent(..)));
+        let has_events = self.completions.iter().any(Completion::is_event);
         let events = self.enter(if has_events { Wait::NOT } else { wait });
         if self.features.deferred && events >= DEFERRED_AT_ONCE {
             for _ in 0..FETCHES_MAX {
@@ -251,14 +188,8 @@ impl Ring {
     }
 
     /// Whether a wait would find an event. Makes no system call.
-    pub(crate) fn is_ready(&mut self) -> bool {
+    pub(super) fn is_ready(&mut self) -> bool {
         self.queues.submission().taskrun() || !self.queues.completion().is_empty()
-    }
-
-    /// Moves the completed operations to the vector `empty`.
-    pub(crate) fn take_completions(&mut self, empty: &mut Vec<Completion>) {
-        assert!(empty.is_empty(), "{} completions were not handled", empty.len());
-        std::mem::swap(&mut self.completions, empty);
     }
 
     fn hold(&mut self, entry: Entry, held: Held) {
@@ -307,7 +238,7 @@ impl Ring {
         let entries = queues.completion();
         let count = entries.len();
         for entry in entries {
-            let tag = entry.user_data() & Self::TAG_MAX;
+            let tag = entry.user_data() & TAG_MAX;
             match entry.user_data() >> TAG_BITS {
                 READABLE => completions.push(Completion::Readable(tag)),
                 WRITABLE => completions.push(Completion::Writable(tag)),
@@ -334,11 +265,26 @@ impl Ring {
     }
 }
 
-impl Drop for Ring {
+impl Drop for Uring {
     fn drop(&mut self) {
         // The kernel may still be using these buffers.
         self.held.drain(..).for_each(std::mem::forget);
     }
+}
+
+/// Checks that a ring can be made, probed and entered, with the least locked memory.
+pub(crate) fn probe_io_uring() -> io::Result<()> {
+    probe(&IoUring::new(1)?).map(drop)
+}
+
+/// Lists the operations of a new ring. Fails before Linux 5.11, and if a seccomp profile refuses one of the ring's calls.
+fn probe(ring: &IoUring) -> io::Result<Probe> {
+    if !ring.params().is_feature_ext_arg() {
+        return Err(io::Error::from_raw_os_error(libc::ENOSYS));
+    }
+    let mut probe = Probe::new();
+    ring.submitter().register_probe(&mut probe)?;
+    ring.submit().map(|_| probe)
 }
 
 fn received(
@@ -374,6 +320,6 @@ fn result_of(entry: &cqueue::Entry) -> io::Result<usize> {
 }
 
 fn user_data(kind: u64, tag: u64) -> u64 {
-    assert!(tag <= Ring::TAG_MAX, "tag {tag:x}");
+    assert!(tag <= TAG_MAX, "tag {tag:x}");
     kind << TAG_BITS | tag
 }

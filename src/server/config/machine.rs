@@ -5,6 +5,7 @@ use std::fs;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 use super::control_group::Allowance;
+use super::cpu_list;
 
 /// What the machine gives this process.
 #[derive(Clone, Debug)]
@@ -22,8 +23,18 @@ impl Machine {
     pub(crate) fn look() -> Self {
         let system = rustix::system::sysinfo();
         let physical = system.totalram.saturating_mul(u64::from(system.mem_unit.max(1)));
+        // An LXC container may show its limit only here.
+        let shown = fs::read_to_string("/proc/meminfo").ok().and_then(|text| total_memory(&text));
+        let physical = shown.map_or(physical, |bytes| bytes.min(physical));
         let allowance = Allowance::look(|path| fs::read_to_string(path).ok());
         Self::with(allowed_cpus(), physical, allowance)
+    }
+
+    /// Checks that this process may run on all of `cpus`.
+    pub(crate) fn check_allowed(&self, cpus: &[usize]) -> Result<(), String> {
+        let Some(cpu) = cpus.iter().find(|cpu| !self.cpus.contains(cpu)) else { return Ok(()) };
+        let allowed = cpu_list::format(&self.cpus);
+        Err(format!("CPU {cpu} is not allowed to this process: it may use {allowed}"))
     }
 
     /// Keeps this thread, and all that it starts from now on, on `cpus`.
@@ -51,6 +62,13 @@ impl Machine {
     }
 }
 
+/// The bytes of `MemTotal` in the text of `/proc/meminfo`.
+fn total_memory(meminfo: &str) -> Option<u64> {
+    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    let kibibytes: u64 = total.trim().strip_suffix(" kB")?.parse().ok()?;
+    kibibytes.checked_mul(1 << 10).filter(|&bytes| bytes > 0)
+}
+
 fn allowed_cpus() -> Vec<usize> {
     let Ok(set) = sched_getaffinity(None) else { return vec![0] };
     let cpus: Vec<usize> = (0..CpuSet::MAX_CPU).filter(|&cpu| set.is_set(cpu)).collect();
@@ -65,6 +83,12 @@ mod tests {
     fn this_machine_has_something() {
         let machine = Machine::look();
         assert!(!machine.cpus.is_empty() && machine.memory > 1 << 20, "{machine:?}");
+    }
+
+    #[test]
+    fn the_memory_of_a_system_container_is_read_from_meminfo() {
+        assert_eq!(total_memory("MemTotal:  1048576 kB\nMemFree:  7 kB\n"), Some(1 << 30));
+        assert_eq!([total_memory(""), total_memory("MemTotal: 0 kB")], [None; 2]);
     }
 
     #[test]

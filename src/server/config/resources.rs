@@ -2,7 +2,6 @@
 
 use sunstar_cli::byte_size;
 
-use super::cpu_list;
 use super::layers::{ConfigError, Layers};
 use super::machine::Machine;
 use crate::base::limits::CORES_MAX;
@@ -16,11 +15,7 @@ pub(super) fn fit(
     if node.cpuset.is_empty() {
         node.cpuset.clone_from(&machine.cpus);
     }
-    if let Some(cpu) = node.cpuset.iter().find(|cpu| !machine.cpus.contains(cpu)) {
-        let allowed = cpu_list::format(&machine.cpus);
-        let cause = format!("CPU {cpu} is not allowed to this process: it may use {allowed}");
-        return Err(layers.error("reactor.cpuset", &cause));
-    }
+    machine.check_allowed(&node.cpuset).map_err(|cause| layers.error("reactor.cpuset", &cause))?;
     node.cpu_quota = machine.quota;
     fit_sharing(node, layers, machine)?;
     let (cpus, smp) = (node.cpuset.len(), node.smp);

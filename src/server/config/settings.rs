@@ -6,9 +6,9 @@ use std::path::PathBuf;
 
 use super::types::{
     ADDRESSES, ADMIN_ADDRESS, ARGUMENT_SIZE, BACKEND, COMMAND_IDS, COMMAND_SIZE, CPUS, Choice,
-    Kind, LISTENER, LISTENER_OR_NONE, LISTENERS, LOG_FILTER, MEMORY, Millis, NODE, NODES, Number,
-    Optional, OrZero, PATH, PEER_AND_CLIENT, PORTS, REPLICAS, SECONDS, SEGMENT_SIZE, SWITCH, TEXT,
-    Type, VERSION, ZONE, ZONE_OR_ANY,
+    IO_BACKEND, Kind, LISTENER, LISTENER_OR_NONE, LISTENERS, LOG_FILTER, MEMORY, Millis, NODE,
+    NODES, Number, Optional, OrZero, PATH, PEER_AND_CLIENT, PORTS, REPLICAS, SECONDS, SEGMENT_SIZE,
+    SWITCH, TEXT, Type, VERSION, ZONE, ZONE_OR_ANY,
 };
 use crate::base::limits::CORES_MAX;
 use crate::base::{GroupId, SLOT_COUNT};
@@ -142,8 +142,8 @@ pub static SETTINGS: &[Setting] = &[
         value: &Field(PATH, |it| &mut it.node.data_dir),
         default: "sunstar-data",
         reloads: false,
-        help: "Directory for the log and snapshots, created on first start. Its file system must \
-               support O_DIRECT (ext4 and xfs do, tmpfs does not)",
+        help: "Directory for the log and snapshots, created on first start. It must lie on a disk, \
+               best with ext4 or xfs",
     },
     Setting {
         name: "network.client_addr",
@@ -464,6 +464,15 @@ pub static SETTINGS: &[Setting] = &[
         help: "How long a core polls for more work before it sleeps; 0 with --overprovisioned",
     },
     Setting {
+        name: "reactor.io_backend",
+        flag: "io-backend",
+        placeholder: "NAME",
+        value: &Field(IO_BACKEND, |it| &mut it.node.io_backend),
+        default: "auto",
+        reloads: false,
+        help: "io_uring or epoll to demand either; auto uses epoll only where io_uring is refused",
+    },
+    Setting {
         name: "reactor.backend",
         flag: "reactor-backend",
         placeholder: "NAME",
@@ -528,8 +537,18 @@ pub static SETTINGS: &[Setting] = &[
         value: &Field(SEGMENT_SIZE, |it| &mut it.node.segment_bytes),
         default: "64MiB",
         reloads: false,
-        help: "Size of each log segment file, which is zero-filled before use; a multiple of \
+        help: "Size of each log segment file; a multiple of \
                4KiB, at least 32MiB. Restarting with another size rewrites the logs",
+    },
+    Setting {
+        name: "storage.zero_log_segments",
+        flag: "zero-log-segments",
+        placeholder: "BOOL",
+        value: &Field(SWITCH, |it| &mut it.node.zeroes_segments),
+        default: "true",
+        reloads: false,
+        help: "Fill new log segments with zeros, which makes their first writes faster. That gains \
+               nothing on a file system that never overwrites, such as ZFS",
     },
     Setting {
         name: "security.password_file",

@@ -292,6 +292,7 @@ fn no_two_rows_share_a_field() {
         "48MiB",
         "refuse",
         "existing",
+        "epoll",
         "io_uring-basic",
         "allow",
         "admin",

@@ -12,7 +12,7 @@ use super::cluster::{self, parse_address};
 use super::{cpu_list, log_filter};
 use crate::base::limits::{LONG_CALL_MAX, LONG_VALUE_MAX, VALUE_MAX};
 use crate::base::{ClusterVersion, Micros, NodeId};
-use crate::io::{CommandId, Port, ReactorBackend};
+use crate::io::{CommandId, IoBackend, Port, ReactorBackend};
 use crate::placement::{NodeInfo, REPLICA_COUNTS, check_zone};
 use crate::wal::SEGMENT_BYTES_MIN;
 
@@ -321,13 +321,19 @@ pub(super) const SEGMENT_SIZE: Custom<u64> = Custom {
     ..SIZE
 };
 
+pub(super) const IO_BACKEND: Choice<IoBackend> = Choice(&[
+    ("auto", IoBackend::Auto),
+    ("io_uring", IoBackend::IoUring),
+    ("epoll", IoBackend::Epoll),
+]);
+
 pub(super) const BACKEND: Custom<ReactorBackend> = Custom {
     kind: Kind::Text,
     parse: |text| match text.replace('-', "_").as_str() {
         // `glommio` names the loop that this one replaced.
         "io_uring" | "ring" | "glommio" => Ok(ReactorBackend::IoUring),
         "io_uring_basic" => Ok(ReactorBackend::IoUringBasic),
-        _ => Err("write io_uring or io_uring-basic".to_owned()),
+        _ => Err("write io_uring or io_uring-basic; --io-backend chooses epoll".to_owned()),
     },
     print: |backend| match backend {
         ReactorBackend::IoUring => "io_uring".to_owned(),

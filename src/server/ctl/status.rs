@@ -87,6 +87,7 @@ fn table(answers: &[(&String, Result<NodeStatus, String>)]) -> String {
             Ok(status) => {
                 nodes.push(node_row(status));
                 refused.extend(unreadiness(status));
+                refused.extend(epoll_note(status));
                 for core in status.cores() {
                     let hosted = core["groups"].as_array().into_iter().flatten();
                     groups.extend(hosted.map(|group| group_row(status, core, group)));
@@ -146,6 +147,12 @@ fn node_row(status: &NodeStatus) -> Row {
 fn unreadiness(status: &NodeStatus) -> Option<String> {
     (!status.is_ready)
         .then(|| format!("n{} is not ready: {}\n", status.json["node"], status.reason))
+}
+
+fn epoll_note(status: &NodeStatus) -> Option<String> {
+    let (count, all) = (status.cores_on_epoll(), status.cores().len());
+    let part = if count < all { format!(" {count} of its {all} cores") } else { String::new() };
+    (count > 0).then(|| format!("n{} runs{part} on epoll, not io_uring\n", status.json["node"]))
 }
 
 /// A node that is there, and not let in.

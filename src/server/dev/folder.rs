@@ -22,21 +22,23 @@ impl Folder {
         Ok(Self { path: path.canonicalize()?, temporary: None })
     }
 
-    /// A new folder: where temporary files belong, else in the current directory if that one is on
-    /// a file system in memory, which knows no direct I/O. Removed when dropped, unless `keep`.
+    /// A new folder in the first usual place that is writable and not in memory, where nodes keep no data. Removed when
+    /// dropped, unless `keep`.
     ///
     /// # Errors
-    /// If it cannot be made, or both places are in memory.
+    /// If there is no such place.
     pub(crate) fn temporary(keep: bool) -> io::Result<Self> {
-        let places = [std::env::temp_dir(), PathBuf::from(".")];
-        let Some(place) = places.iter().find(|place| !is_in_memory(place)) else {
+        let places = [std::env::temp_dir(), ".".into(), "/var/tmp".into()];
+        let create_in =
+            |place| tempfile::Builder::new().prefix("sunstar-dev-").tempdir_in(place).ok();
+        let Some(made) = places.iter().filter(|place| !is_in_memory(place)).find_map(create_in)
+        else {
             return Err(io::Error::other(format!(
-                "{} and the current directory are on file systems in memory, without O_DIRECT: \
-                 name a directory on a disk with --dir",
+                "{}, the current directory and /var/tmp are in memory or not writable: name a directory \
+                 on a disk with --dir",
                 places[0].display()
             )));
         };
-        let made = tempfile::Builder::new().prefix("sunstar-dev-").tempdir_in(place)?;
         let path = made.path().canonicalize()?;
         if keep {
             return Ok(Self { path: made.keep().canonicalize()?, temporary: None });

@@ -23,6 +23,8 @@ use clap::ArgMatches;
 use sunstar_cli::failure::Failure;
 use sunstar_remote::status;
 
+use super::config::cpu_list;
+use super::config::machine::Machine;
 use folder::Folder;
 use interrupt::Interrupt;
 use node::{Node, Plan};
@@ -35,6 +37,9 @@ pub(super) use options::command;
 /// If the nodes could not be made ready, or the load could not run.
 pub(crate) fn run(matches: &ArgMatches) -> Result<ExitCode, Failure> {
     let options = &Options::read(matches);
+    if let Some(cpus) = &options.cpuset {
+        confine_to(cpus).map_err(|cause| Failure::usage(format!("--cpuset {cpus}: {cause}")))?;
+    }
     let mut interrupt = Interrupt::listen().map_err(Failure::failed)?;
     let folder = match &options.dir {
         Some(path) => Folder::given(path.as_ref()),
@@ -53,6 +58,13 @@ pub(crate) fn run(matches: &ArgMatches) -> Result<ExitCode, Failure> {
     done
 }
 
+/// Keeps this process on the listed CPUs. The nodes inherit them.
+fn confine_to(list: &str) -> Result<(), String> {
+    let (machine, cpus) = (Machine::look(), cpu_list::parse(list)?);
+    machine.check_allowed(&cpus)?;
+    machine.confine_to(&cpus)
+}
+
 fn run_in(
     folder: &Folder,
     options: &Options,
@@ -60,7 +72,7 @@ fn run_in(
     interrupt: &mut Interrupt,
 ) -> Result<ExitCode, Failure> {
     for plan in plan::plan(folder.path(), options)? {
-        nodes.push(Node::start(plan).map_err(Failure::failed)?);
+        nodes.push(Node::start(plan, options.io_backend.as_deref()).map_err(Failure::failed)?);
     }
     await_ready(nodes, interrupt)?;
     introduce(nodes, folder);
@@ -130,6 +142,9 @@ fn introduce(nodes: &[Node], folder: &Folder) {
             "  {id}  clients {client_address}  plain redis {plain}  redis cluster {cluster}  \
              admin http://{admin_address}/  pid {pid}"
         );
+    }
+    if status::ask(&nodes[0].plan.admin_address, false).is_ok_and(|it| it.cores_on_epoll() > 0) {
+        eprintln!("They run on epoll, not io_uring; their logs say why.");
     }
 }
 

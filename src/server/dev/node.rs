@@ -45,7 +45,7 @@ impl Node {
     ///
     /// # Errors
     /// If this very program cannot be run again, or the log cannot be written.
-    pub(crate) fn start(plan: Plan) -> io::Result<Self> {
+    pub(crate) fn start(plan: Plan, io_backend: Option<&str>) -> io::Result<Self> {
         let log_path = plan.config_path.with_extension("log");
         let log = OpenOptions::new().create(true).append(true).open(&log_path)?;
         let mut command = Command::new(std::env::current_exe()?);
@@ -53,6 +53,7 @@ impl Node {
             .args(["start", "--initial-cluster-state=new", "--config"])
             .arg(&plan.config_path)
             .arg(format!("--{EXIT_WITH_PARENT}={}", std::process::id()))
+            .args(io_backend.map(|name| format!("--io-backend={name}")))
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)

@@ -9,7 +9,7 @@ use crate::load::command_line::{value_size, warn_of_unused};
 #[expect(clippy::struct_excessive_bools, reason = "independent flags of the command line")]
 pub(crate) struct Options {
     /// Keep the nodes' data here; default: a temporary directory, removed at exit
-    #[arg(long)]
+    #[arg(long, visible_alias = "data-dir")]
     pub(crate) dir: Option<String>,
     /// Do not remove the temporary directory
     #[arg(long)]
@@ -25,6 +25,12 @@ pub(crate) struct Options {
     /// Cores per node
     #[arg(long, value_name = "CORES", default_value = "1")]
     pub(crate) smp: u64,
+    /// The CPUs that the nodes and the benchmark share, such as 0-3,8 [default: all]
+    #[arg(long, value_name = "CPUS")]
+    pub(crate) cpuset: Option<String>,
+    /// The nodes' interface to the kernel [default: auto]
+    #[arg(long, value_name = "NAME", value_parser = ["auto", "io_uring", "epoll"])]
+    pub(crate) io_backend: Option<String>,
     /// Raft groups to spread the keys over, as `redis-benchmark --cluster` needs [default: one per core, with all keys in
     /// one until spreading pays]
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(u64).range(1..=16_384))]

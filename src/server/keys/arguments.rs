@@ -68,7 +68,12 @@ pub(crate) fn commands() -> impl Iterator<Item = Command> {
         let value = bytes("value")
             .value_name("VALUE")
             .help("The value. If it is absent or -, all of standard input; after --, a - is the value itself");
-        Command::new(name)
+        let name_in_redis = match verb {
+            Verb::Put => Some("set"),
+            Verb::Delete => Some("del"),
+            Verb::Append | Verb::Get => None,
+        };
+        Command::new(name).aliases(name_in_redis)
             .about(about)
             .after_help(AFTER_HELP)
             .arg(bytes(KEY).value_name("KEY").required(true).help("The key"))

@@ -49,10 +49,8 @@ pub(crate) fn run(
     let machine = Machine::look();
     let layers = sources::gather(file.as_deref(), matches)?;
     let config = Config::read(&layers, &machine)?;
-    // Cores that are not pinned stay where the process is. No other thread runs yet.
-    if config.settings.node.overprovisioned {
-        machine.confine_to(&config.settings.node.cpuset).map_err(Failure::failed)?;
-    }
+    // No other thread runs yet, so all inherit this.
+    machine.confine_to(&config.settings.node.cpuset).map_err(Failure::failed)?;
     if let Some(&parent) = matches.get_one::<i32>(EXIT_WITH_PARENT) {
         follow(parent).map_err(Failure::failed)?;
     }

@@ -82,6 +82,11 @@ impl NodeStatus {
         self.json["cores"].as_array().map_or(&[], Vec::as_slice)
     }
 
+    /// How many of the node's cores run without `io_uring`.
+    pub fn cores_on_epoll(&self) -> usize {
+        self.cores().iter().filter(|core| core["io_backend"] == "epoll").count()
+    }
+
     /// Its replicas of groups, over all cores.
     pub fn groups(&self) -> impl Iterator<Item = &Value> {
         self.cores().iter().flat_map(|core| core["groups"].as_array().into_iter().flatten())

@@ -8,8 +8,10 @@ use std::fmt;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::os::fd::OwnedFd;
+use std::time::Duration;
 
 use rustix::event::epoll::{self, EventData, EventFlags};
+use rustix::event::{PollFd, PollFlags, poll};
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use rustix::time::Timespec;
 use sunstar_base::{ConnectionId, Micros, Time, Unreachable};
@@ -115,12 +117,16 @@ impl Sockets {
         }
     }
 
-    /// Waits until something happens or the time is over; `None`: as long as it takes.
+    /// Waits until something happens, or for at most `timeout`. It may return earlier.
     pub fn wait(&mut self, timeout: Option<Micros>) {
-        let timeout = timeout.map(|Micros(micros)| Timespec {
-            tv_sec: i64::try_from(micros / 1_000_000).unwrap_or(i64::MAX),
-            tv_nsec: i64::try_from(micros % 1_000_000 * 1_000).expect("below a billion"),
-        });
+        let timespec = |span: Duration| Timespec::try_from(span).expect("at most an hour");
+        // Before Linux 5.11, `epoll` counts in milliseconds. So a longer wait is rounded down, and `ppoll` times a
+        // shorter one.
+        if let Some(span @ Micros(1..1_000)) = timeout {
+            _ = poll(&mut [PollFd::new(&self.epoll, PollFlags::IN)], Some(&timespec(span.into())));
+        }
+        let millis = timeout.map(|span| Duration::from_millis(span.0 / 1_000));
+        let timeout = millis.map(|span| timespec(span.min(Duration::from_hours(1))));
         self.events.clear();
         let events = rustix::buffer::spare_capacity(&mut self.events);
         match epoll::wait(&self.epoll, events, timeout.as_ref()) {

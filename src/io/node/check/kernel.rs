@@ -5,11 +5,9 @@ use std::fs;
 use sunstar_admin::EXECUTOR_MEMLOCK;
 
 use super::Finding;
-use crate::config::NodeConfig;
-use crate::node::preflight::{
-    check_calls, check_io_uring, memlock, open_ring, raise_descriptor_limit, raise_memlock,
-    ring_entries,
-};
+use crate::config::{IoBackend, NodeConfig};
+use crate::node::backend::{memlock, open_io_uring, raise_memlock};
+use crate::node::preflight::{check_calls, raise_descriptor_limit};
 use crate::system::{Features, is_clock_synchronized};
 
 /// Below this limit, ordinary connection pools can use up the descriptors.
@@ -21,8 +19,8 @@ pub(super) fn findings(config: &NodeConfig) -> Vec<Finding> {
     vec![
         // These two raise the limits as a start does, so they come first.
         open_files(config.smp),
-        locked_memory(),
-        io_uring(config.smp),
+        locked_memory(config.io_backend),
+        io_uring(config),
         Finding::of("system_calls", calls),
         clock(fs::read_to_string(CLOCK_SOURCE).ok().as_deref(), is_clock_synchronized().ok()),
     ]
@@ -36,20 +34,28 @@ fn open_files(cores: usize) -> Finding {
     )
 }
 
-fn locked_memory() -> Finding {
+fn locked_memory(backend: IoBackend) -> Finding {
     raise_memlock();
     let found = match memlock() {
         u64::MAX => "unlimited".to_owned(),
         bytes => format!("{} KiB", bytes >> 10),
     };
     Finding::ok("locked_memory", found).warn_if(
-        memlock() < EXECUTOR_MEMLOCK,
+        memlock() < EXECUTOR_MEMLOCK && backend != IoBackend::Epoll,
         "Rings may not fit: raise the limit with `ulimit -l` or LimitMEMLOCK=",
     )
 }
 
-fn io_uring(cores: usize) -> Finding {
-    let ring = check_io_uring().and_then(|()| open_ring(ring_entries(cores), Features::ALL));
+fn io_uring(config: &NodeConfig) -> Finding {
+    if config.io_backend == IoBackend::Epoll {
+        return Finding::ok("io_uring", "not used: the node runs on epoll, as --io-backend says");
+    }
+    let ring = open_io_uring(config, Features::ALL);
+    if let (Err(why), IoBackend::Auto) = (&ring, config.io_backend) {
+        let found =
+            Finding::ok("io_uring", "not available: the node runs on epoll, which is slower");
+        return found.warn_if(true, &why.to_string());
+    }
     let release = rustix::system::uname().release().to_string_lossy().into_owned();
     Finding::of("io_uring", ring.as_ref().map(|_| format!("available in Linux {release}"))).warn_if(
         ring.is_ok_and(|ring| ring.features() != Features::ALL),

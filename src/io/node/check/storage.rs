@@ -8,7 +8,7 @@ use super::Finding;
 use crate::config::NodeConfig;
 use crate::node::core_start::LIVE_SEGMENTS_MAX;
 use crate::node::disk_profile::DiskProfile;
-use crate::node::preflight::check_disk;
+use crate::node::file_system::{PAGE_CACHE_ADVICE, WritePath, check_disk};
 
 /// Segments that a core prepares ahead of its log.
 const SPARE_SEGMENTS: u64 = 2;
@@ -24,12 +24,17 @@ pub(super) fn findings(
     // A start would create the rest of the path on this file system.
     let directory = config.data_dir.ancestors().find(|path| path.exists());
     let directory = directory.unwrap_or(&config.data_dir);
-    if let Err(error) = file_system(directory) {
-        return (vec![Finding::failed("file_system", error)], None);
-    }
+    let file_system = match file_system(directory) {
+        Ok(WritePath::Direct) => Finding::ok("file_system", "supports O_DIRECT"),
+        Ok(WritePath::Unknown) => Finding::ok("file_system", "too full to be tried"),
+        Ok(WritePath::PageCache) => {
+            Finding::ok("file_system", "has no direct I/O").warn_if(true, PAGE_CACHE_ADVICE)
+        }
+        Err(error) => return (vec![Finding::failed("file_system", error)], None),
+    };
     let profile = DiskProfile::measure(directory, duration);
     let findings = vec![
-        Finding::ok("file_system", "supports O_DIRECT and fallocate"),
+        file_system,
         match rustix::fs::statvfs(directory) {
             Ok(status) => space(config, status.f_bavail.saturating_mul(status.f_frsize)),
             Err(error) => Finding::failed("disk_space", error),
@@ -44,7 +49,7 @@ pub(super) fn findings(
     (findings, profile.ok())
 }
 
-fn file_system(directory: &Path) -> Result<(), String> {
+fn file_system(directory: &Path) -> Result<WritePath, String> {
     tempfile::tempfile_in(directory).map_err(|error| {
         format!(
             "cannot create a file in `{}` ({}): run as the node's user, or choose another --data-dir",

@@ -11,7 +11,7 @@ fn sleepers(cores: usize) -> Arc<[Sleeper]> {
 }
 
 fn ring() -> Ring {
-    Ring::new(8, Features::ALL).unwrap()
+    Ring::for_test(Features::ALL)
 }
 
 fn numbered(ticket: u64) -> Letter {
@@ -66,19 +66,24 @@ fn only_sleepers_are_rung_and_once() {
 
 #[test]
 fn a_sleeper_never_misses_a_letter() {
-    for messages in [false, true] {
+    // `None` is epoll. Where locked memory runs out, only some of a node's cores have an `io_uring`.
+    let open = |messages: Option<bool>| match messages {
+        Some(messages) => Ring::for_test(Features { messages, ..Features::ALL }),
+        None => Ring::epoll().unwrap(),
+    };
+    for messages in [[Some(false); 2], [Some(true); 2], [None; 2], [None, Some(true)]] {
         let sleepers = sleepers(2);
         thread::scope(|scope| {
-            for mesh in mesh(&sleepers) {
-                scope.spawn(move || exchange_letters(mesh, Features { messages, ..Features::ALL }));
+            for (mesh, messages) in mesh(&sleepers).into_iter().zip(messages) {
+                scope.spawn(move || exchange_letters(mesh, open(messages)));
             }
         });
     }
 }
 
 /// Each of two cores waits for the other's letter before it sends the next, so a lost wake-up stops both.
-fn exchange_letters(mut mesh: Mesh, features: Features) {
-    let (mut ring, other) = (Ring::new(8, features).unwrap(), 1 - mesh.me.0);
+fn exchange_letters(mut mesh: Mesh, mut ring: Ring) {
+    let other = 1 - mesh.me.0;
     let bell = mesh.sleepers[usize::from(mesh.me.0)].bell.clone();
     mesh.listen_on(&ring).unwrap();
     ring.watch(0, &bell, Interest::Readable);
@@ -90,7 +95,8 @@ fn exchange_letters(mut mesh: Mesh, features: Features) {
             let mut completions = Vec::new();
             ring.take_completions(&mut completions);
             if !completions.is_empty() {
-                assert!(bell.silence() && !ring.features().messages);
+                assert!(bell.silence());
+                assert!(mesh.sleepers.iter().any(|it| it.address.get().is_none()));
                 ring.watch(0, &bell, Interest::Readable);
             }
         }

@@ -2,6 +2,7 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
 use sunstar_base::Micros;
+use sunstar_testbed::machine::or_stand_aside;
 
 use super::super::role::CloseReason;
 use super::super::socket::{FLOOD_BYTES, FLOOD_READ_BYTES, PAUSE_BYTES};
@@ -15,11 +16,14 @@ struct Table {
     listener: TcpListener,
 }
 
-/// Runs `test` with each combination of the features that concern sockets.
+/// Runs `test` on epoll, and with each combination of the features of `io_uring` that concern sockets.
 fn on_every_kernel(test: impl Fn(Table)) {
-    for (multishot, deferred) in [(false, false), (true, false), (false, true), (true, true)] {
-        let ring = Ring::new(32, Features { multishot, deferred, messages: false }).unwrap();
-        println!("{:?}", ring.features());
+    let open = |(multishot, deferred)| {
+        or_stand_aside(Ring::io_uring(32, Features { multishot, deferred, messages: false }))
+    };
+    let features = [(false, false), (true, false), (false, true), (true, true)];
+    for ring in features.into_iter().map_while(open).chain([Ring::epoll().unwrap()]) {
+        println!("{} {:?}", ring.backend(), ring.features());
         test(Table {
             ring,
             sockets: Sockets::default(),
@@ -85,7 +89,9 @@ fn the_replies_of_a_turn_take_one_system_call() {
             table.socket(*token).send(b"ok".to_vec()).unwrap();
         }
         table.turn();
-        assert_eq!(calls::so_far() - before, 1);
+        // epoll also takes a send and a watch for each socket.
+        let expected = if matches!(table.ring, Ring::Epoll(_)) { 21 } else { 1 };
+        assert_eq!(calls::so_far() - before, expected);
         assert!(table.sockets.all_sent());
     });
 }

@@ -1,0 +1,130 @@
+//! Tries the file system of the data directory with the writes of a log.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::path::Path;
+
+use rustix::io::{Errno, ReadWriteFlags, preadv2};
+use sunstar_wal::BLOCK;
+
+use super::preflight::PreflightError;
+use crate::data_dir::{DataDirError, overwrite_in_place};
+use crate::system::{BlockMemory, direct_io, is_disk_full};
+
+/// The way that the log's writes take to the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum WritePath {
+    Direct,
+    /// The file system ignores or refuses `O_DIRECT`.
+    PageCache,
+    /// The disk is too full to find out.
+    Unknown,
+}
+
+/// What operators are told of [`WritePath::PageCache`].
+pub(super) const PAGE_CACHE_ADVICE: &str = "The log is synced through the page cache, which is slower, and durable only \
+    if a disk lies below this file system: prefer ext4 or XFS";
+
+/// Checks that `directory` does not lie in memory, and takes a durable write.
+pub(super) fn check_disk(directory: &Path) -> Result<WritePath, PreflightError> {
+    refuse_memory(directory)?;
+    let path = directory.join("direct-io-check.tmp");
+    let checked = try_disk(&path);
+    // A file that is left behind is replaced by the next check.
+    let _ = fs::remove_file(&path);
+    match checked {
+        Ok(found) => Ok(found),
+        // A node whose disk is full serves reads and votes, a restarted one too; a new one will find
+        // no room for its superblock.
+        Err(error) if is_disk_full(&error) => {
+            tracing::warn!(directory = %directory.display(), "no room to try the disk: it is full");
+            Ok(WritePath::Unknown)
+        }
+        Err(source) => Err(PreflightError::NoDirectIo { path: directory.to_owned(), source }),
+    }
+}
+
+fn refuse_memory(directory: &Path) -> Result<(), PreflightError> {
+    const TMPFS: u64 = 0x0102_1994;
+    const RAMFS: u64 = 0x8584_58f6;
+    let path = directory.to_path_buf();
+    let status = rustix::fs::statfs(directory).map_err(|error| DataDirError::Io {
+        action: "look at the file system of",
+        path: path.clone(),
+        source: error.into(),
+    })?;
+    match u64::try_from(status.f_type) {
+        Ok(TMPFS) => Err(PreflightError::NotADisk { path, file_system: "tmpfs" }),
+        Ok(RAMFS) => Err(PreflightError::NotADisk { path, file_system: "ramfs" }),
+        _ => Ok(()),
+    }
+}
+
+/// Creates an empty file whose writes are durable, like those to a log segment.
+pub(super) fn create_durable(path: &Path) -> io::Result<File> {
+    overwrite_in_place(&File::create_new(path)?);
+    direct_io::open(File::options().write(true), libc::O_DSYNC, path)
+}
+
+/// Does with a small file what is done with the log's segments.
+fn try_disk(path: &Path) -> io::Result<WritePath> {
+    // A crash may have left one behind.
+    let _ = fs::remove_file(path);
+    let (mut file, mut memory) = (create_durable(path)?, BlockMemory::default());
+    direct_io::allocate(&file, 2 * BLOCK as u64)?;
+    memory.make_room(BLOCK);
+    file.write_all(&memory[..BLOCK])?;
+    // Where the page cache cannot be asked, an unaligned write decides, since direct I/O refuses
+    // one. Btrfs accepts such a write, but passes the check of the cache.
+    let is_direct = is_cached(path) == Some(false)
+        || file.write(&memory[..1]).is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput);
+    Ok(if is_direct { WritePath::Direct } else { WritePath::PageCache })
+}
+
+/// Whether the beginning of a file is in the page cache, which direct writes bypass; `None` if the
+/// system does not say.
+fn is_cached(path: &Path) -> Option<bool> {
+    let (mut file, mut byte) = (File::open(path).ok()?, [0]);
+    match preadv2(&file, &mut [io::IoSliceMut::new(&mut byte)], 0, ReadWriteFlags::NOWAIT) {
+        Ok(_) => Some(true),
+        Err(Errno::AGAIN) => Some(false),
+        // An overlay refuses that flag.
+        Err(_) => {
+            let before = bytes_read_from_disks()?;
+            file.read_exact(&mut byte).ok()?;
+            Some(bytes_read_from_disks()? == before)
+        }
+    }
+}
+
+fn bytes_read_from_disks() -> Option<u64> {
+    let counts = fs::read_to_string("/proc/thread-self/io").ok()?;
+    counts.lines().find_map(|line| line.strip_prefix("read_bytes: "))?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use sunstar_testbed::machine::directory_on_disk;
+
+    use super::*;
+
+    #[test]
+    fn a_directory_in_memory_is_refused_by_name() {
+        let error = check_disk(Path::new("/dev/shm")).expect_err("tmpfs");
+        assert!(error.to_string().contains("tmpfs"), "{error}");
+    }
+
+    /// Since Linux 6.6 tmpfs ignores `O_DIRECT`, and before that it refuses it.
+    #[test]
+    fn a_file_system_without_direct_io_is_written_through_the_page_cache() {
+        let directory = tempfile::tempdir_in("/dev/shm").unwrap();
+        assert_eq!(try_disk(&directory.path().join("file")).unwrap(), WritePath::PageCache);
+    }
+
+    #[test]
+    fn a_disk_passes_and_is_left_as_it_was() {
+        let directory = directory_on_disk();
+        check_disk(directory.path()).expect("it lies on a disk");
+        assert_eq!(fs::read_dir(directory.path()).expect("there").count(), 0);
+    }
+}

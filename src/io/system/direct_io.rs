@@ -1,0 +1,30 @@
+//! Direct I/O and allocation, as far as a file system has them. Both only save time: `O_DSYNC` and flushes make writes
+//! durable.
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use rustix::fs::{FallocateFlags, fallocate};
+use rustix::io::Errno;
+
+/// Opens a file with `flags`, and with `O_DIRECT` unless its file system refuses that. Such a refusal comes after the file
+/// is created, so `options` must not demand a new one.
+pub(crate) fn open(options: &mut OpenOptions, flags: i32, path: &Path) -> io::Result<File> {
+    match options.custom_flags(flags | libc::O_DIRECT).open(path) {
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+            options.custom_flags(flags).open(path)
+        }
+        opened => opened,
+    }
+}
+
+/// Allocates a file's first `length` bytes. Returns `false` if its file system allocates blocks only when they are written.
+pub(crate) fn allocate(file: &File, length: u64) -> io::Result<bool> {
+    match fallocate(file, FallocateFlags::empty(), 0, length) {
+        Ok(()) => Ok(true),
+        Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}

@@ -1,0 +1,159 @@
+//! A core's [`Ring`](super::Ring) where `io_uring` is refused, as it is in most containers.
+//!
+//! Sends are made at once, each watch is a one-shot registration, and threads do the transfers of files. A registration
+//! that has fired reports nothing more, so an unwatched socket may be dropped or given to another core without notice.
+//!
+//! Source: `epoll(7)`.
+
+use std::io;
+use std::num::NonZeroU64;
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::time::Duration;
+
+use rustix::buffer::spare_capacity;
+use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::Errno;
+use rustix::net::SendFlags;
+use sunstar_base::Micros;
+use sunstar_base::collections::Map;
+
+use super::bell::Bell;
+use super::calls;
+use super::failure::die;
+use super::operations::{Completion, Interest, Transfer, Wait};
+use super::transfer_threads::TransferThreads;
+
+/// The tag of the bell that announces finished transfers. It lies above all tags of watches.
+const TRANSFERS: u64 = u64::MAX;
+/// The most events of one turn. The kernel keeps the others, in order, for the next.
+const EVENTS_MAX: usize = 1_024;
+
+pub(crate) struct Epoll {
+    descriptor: OwnedFd,
+    /// The descriptor of each tag that is watched, and the events that are still awaited.
+    watches: Map<u64, (RawFd, EventFlags)>,
+    threads: TransferThreads,
+    /// Empty between waits.
+    events: Vec<Event>,
+    pub(super) completions: Vec<Completion>,
+}
+
+impl Epoll {
+    pub(super) fn new() -> io::Result<Self> {
+        let (descriptor, bell) = (epoll::create(CreateFlags::CLOEXEC)?, Bell::new()?);
+        let flags = EventFlags::IN | EventFlags::ET;
+        epoll::add(&descriptor, &*bell, EventData::new_u64(TRANSFERS), flags)?;
+        // By default a wait may end 50 µs late, which is as long as many of a core's waits are.
+        _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1_000));
+        Ok(Self {
+            descriptor,
+            watches: Map::default(),
+            threads: TransferThreads::start(&bell)?,
+            events: Vec::with_capacity(EVENTS_MAX),
+            completions: Vec::new(),
+        })
+    }
+
+    pub(super) fn watch(&mut self, tag: u64, what: BorrowedFd<'_>, interest: Interest) {
+        let watch = self.watches.entry(tag).or_insert((what.as_raw_fd(), EventFlags::empty()));
+        watch.1 |= event_of(interest);
+        self.register(tag);
+    }
+
+    /// Leaves the registration in the kernel. Its one event finds no watch, and is ignored.
+    pub(super) fn cancel(&mut self, tag: u64, interest: Interest) {
+        self.complete(tag, event_of(interest));
+    }
+
+    pub(super) fn send(&mut self, tag: u64, socket: BorrowedFd<'_>, bytes: Vec<u8>) {
+        calls::count();
+        let sent = rustix::net::send(socket, &bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
+        self.completions.push(Completion::Sent(tag, bytes, sent.map_err(Into::into)));
+    }
+
+    pub(super) fn transfer(&mut self, transfer: Transfer) {
+        self.threads.give(transfer);
+    }
+
+    /// Returns at the first event, however many `wait` asks for.
+    pub(super) fn wait(&mut self, wait: Wait) -> bool {
+        let may_sleep = wait.events > 0 && !self.completions.iter().any(Completion::is_event);
+        match self.fetch_events(if may_sleep { wait.at_most } else { Micros(0) }) {
+            Ok(()) | Err(Errno::INTR) => {}
+            Err(error) => die("waiting for I/O", &error),
+        }
+        // Finished writes come first: their replies are the oldest.
+        self.completions.extend(std::iter::from_fn(|| self.threads.take()));
+        let mut events = std::mem::take(&mut self.events);
+        for Event { flags, data } in events.drain(..) {
+            let has_ended = flags.intersects(EventFlags::ERR | EventFlags::HUP);
+            self.complete(data.u64(), if has_ended { EventFlags::all() } else { flags });
+            self.register(data.u64());
+        }
+        self.events = events;
+        self.completions.iter().any(Completion::is_event)
+    }
+
+    /// Lets the threads with transfers run. They share the CPU of a pinned core, which must not spin in their way.
+    pub(super) fn yield_to_transfers(&self) {
+        if self.threads.is_busy() {
+            std::thread::yield_now();
+        }
+    }
+
+    /// Before Linux 5.11, `epoll` counts in milliseconds. So a longer wait is rounded down, and `ppoll` times a shorter one.
+    fn fetch_events(&mut self, at_most: Micros) -> Result<(), Errno> {
+        let timespec = |span: Duration| Timespec::try_from(span).expect("fewer than 2^63 seconds");
+        if (1..1_000).contains(&at_most.0) {
+            calls::count();
+            let mut watched = [PollFd::new(&self.descriptor, PollFlags::IN)];
+            if poll(&mut watched, Some(&timespec(at_most.into())))? == 0 {
+                return Ok(());
+            }
+        }
+        calls::count();
+        let timeout = timespec(Duration::from_millis(at_most.0 / 1_000));
+        epoll::wait(&self.descriptor, spare_capacity(&mut self.events), Some(&timeout)).map(drop)
+    }
+
+    /// Asks the kernel for the next of the events that `tag` awaits, if there are any.
+    #[expect(unsafe_code, reason = "a watch knows its descriptor only by number, as on io_uring")]
+    fn register(&mut self, tag: u64) {
+        let Some(&(number, awaited)) = self.watches.get(&tag) else { return };
+        // SAFETY: the owner keeps a descriptor open until its watches have completed or are cancelled.
+        let watched = unsafe { BorrowedFd::borrow_raw(number) };
+        let (data, flags) = (EventData::new_u64(tag), awaited | EventFlags::ONESHOT);
+        calls::count();
+        let registered = match epoll::modify(&self.descriptor, watched, data, flags) {
+            Err(Errno::NOENT) => epoll::add(&self.descriptor, watched, data, flags),
+            modified => modified,
+        };
+        // The kernel lacks memory or watches. The owner then tries its socket and watches it again, which loses nothing.
+        if registered.is_err() {
+            self.complete(tag, awaited);
+        }
+    }
+
+    /// Ends the watches of `tag` that await one of `events`.
+    fn complete(&mut self, tag: u64, events: EventFlags) {
+        let Some((_, awaited)) = self.watches.get_mut(&tag) else { return };
+        let ended = *awaited & events;
+        *awaited -= ended;
+        if awaited.is_empty() {
+            self.watches.remove(&tag);
+        }
+        self.completions
+            .extend(ended.contains(EventFlags::OUT).then_some(Completion::Writable(tag)));
+        self.completions
+            .extend(ended.contains(EventFlags::IN).then_some(Completion::Readable(tag)));
+    }
+}
+
+/// A watch for bytes may always end by saying that they can be read.
+const fn event_of(interest: Interest) -> EventFlags {
+    match interest {
+        Interest::Readable | Interest::Bytes => EventFlags::IN,
+        Interest::Writable => EventFlags::OUT,
+    }
+}
