@@ -52,5 +52,6 @@ pub use driver::server::Server;
 pub use futures_lite::future::block_on;
 pub use glommio;
 pub use io::host::IoConfig;
+pub use io::runtime::IoBackend;
 pub use sunstar_base::{GroupId, NodeId, WallTime};
 pub use sunstar_raft::Lease;

@@ -80,14 +80,19 @@ mod calls {
         let data = directory.path().join(format!("core{cpu}"));
         assert_eq!(count_keys(config.clone(), members.clone(), &data).unwrap(), 1);
 
-        glommio::LocalExecutor::default().run(async {
+        let own_parts = async {
             let transport = TcpTransport::bind(config.address.as_str(), &config.address).await;
             let host = open(config, &data, transport.unwrap()).await.unwrap();
             let group = GroupConfig::new(GroupId(3), members);
             let store = host.start(group, Store::default).await.unwrap();
             assert_eq!(store.submit("b=z").await.unwrap(), Ok(4));
             host.stop().await.unwrap();
-        });
+        };
+        let builder = sunstar_raft_server::glommio::LocalExecutorBuilder::default();
+        match sunstar_testbed::machine::or_stand_aside(builder.make()) {
+            Some(executor) => executor.run(own_parts),
+            None => IoBackend::Epoll.run(own_parts).unwrap(),
+        }
     }
 
     #[test]
@@ -107,7 +112,7 @@ mod calls {
             assert!(page.contains(&format!("Config::{field}` | {shown} |")), "{field}: {shown}");
             count += 1;
         }
-        assert_eq!(count, 8);
+        assert_eq!(count, 9);
     }
 
     fn new_members(count: u64) -> Members {

@@ -1,16 +1,15 @@
-//! The system's clocks, and the timers of a glommio executor.
+//! The system's clocks, and the timers of the executor.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::task::ready;
 use std::time::Duration;
 
-use glommio::Task;
-use glommio::timer::Timer;
 use rustix::rand::{GetRandomFlags, getrandom};
 use rustix::time::{ClockId, clock_gettime};
 use sunstar_base::{Micros, Time, WallTime};
 
+use super::runtime::{Task, Timer, spawn};
 use crate::parts::Clock;
 
 /// How long a host may work before its executor must poll I/O.
@@ -20,7 +19,8 @@ const SLICE_POLLS_MIN: u32 = 16;
 /// The longest timer. glommio panics on one that overflows its clock.
 const SLEEP_MAX: Duration = Duration::from_hours(1);
 
-/// The kernel's clocks and random numbers. It sleeps only inside a glommio executor.
+/// The kernel's clocks and random numbers. It sleeps only inside a glommio executor or
+/// [`IoBackend::run`](crate::IoBackend::run).
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock;
 
@@ -44,7 +44,7 @@ impl Clock for SystemClock {
     }
 
     fn seed(&self) -> u64 {
-        random().expect("a kernel with io_uring has getrandom")
+        random().expect("Linux has had getrandom since 3.17")
     }
 }
 
@@ -52,7 +52,7 @@ impl Clock for SystemClock {
 ///
 /// The timer has a task of its own, because glommio registers a timer anew each time that it is polled.
 pub(super) fn sleep(span: Duration) -> Task<()> {
-    glommio::spawn_local(async move {
+    spawn(async move {
         let (mut span, mut has_waited) = (span.clamp(Duration::from_micros(1), SLEEP_MAX), false);
         // A timer that is over at its first poll has not passed through the reactor.
         while !has_waited {
@@ -108,11 +108,13 @@ mod tests {
     use futures_lite::{AsyncReadExt, AsyncWriteExt};
     use glommio::LocalExecutorBuilder;
     use glommio::net::UnixStream;
+    use sunstar_testbed::machine::or_stand_aside;
 
     use super::*;
+    use crate::IoBackend;
     use crate::io::tests::run;
 
-    /// Returns a task that needs the executor to poll its I/O.
+    /// Returns a task that needs glommio to poll its I/O.
     async fn task_with_io() -> impl Future<Output = ()> {
         let (mut near, mut far) = UnixStream::pair().unwrap();
         let task = glommio::spawn_local(async move { near.read_exact(&mut [0]).await.unwrap() });
@@ -136,18 +138,19 @@ mod tests {
 
     #[test]
     fn a_deadline_that_is_over_lets_the_executor_poll_its_io() {
-        run(async {
+        or_stand_aside(IoBackend::IoUring.run(async {
             let task = task_with_io().await;
             SystemClock.sleep_until(Time(0)).await;
             yield_now().await;
             assert!(poll_once(task).await.is_some());
-        });
+        }));
     }
 
     #[test]
     fn paced_work_that_is_always_ready_does_not_starve_io() {
         let builder = LocalExecutorBuilder::default().io_memory(0).preempt_timer(SLEEP_MAX);
-        builder.make().unwrap().run(async {
+        let Some(executor) = or_stand_aside(builder.make()) else { return };
+        executor.run(async {
             let (mut task, mut polls) = (pin!(task_with_io().await), 0);
             paced(async {
                 while poll_once(&mut task).await.is_none() {

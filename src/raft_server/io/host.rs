@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::thread;
 
-use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 use rustix::thread::{CpuSet, sched_setaffinity};
 
 use super::clock::{SystemClock, paced};
+use super::runtime::{IoBackend, spawn};
 use super::{DiskStorage, TcpTransport, refusal};
 use crate::api::config::HostConfig;
 use crate::api::error::{ConfigError, Error};
@@ -25,12 +25,14 @@ pub struct IoConfig {
     pub listen: Option<String>,
     /// The CPU to which [`HostHandle::spawn`] pins its thread. [`Host::open`] leaves the caller's thread as it is.
     pub cpu: Option<usize>,
+    /// What the thread of [`HostHandle::spawn`] runs on. [`Host::open`] uses the caller's executor.
+    pub backend: IoBackend,
 }
 
 impl IoConfig {
     /// Keeps the data in `directory`, listens on the host's address, and runs on any CPU.
     pub fn new(directory: impl Into<PathBuf>) -> Self {
-        Self { directory: directory.into(), listen: None, cpu: None }
+        Self { directory: directory.into(), listen: None, cpu: None, backend: IoBackend::Auto }
     }
 }
 
@@ -53,7 +55,7 @@ impl From<String> for IoConfig {
 }
 
 impl Host {
-    /// Opens a host with a log on disk and TCP, as a task of this thread's glommio executor.
+    /// Opens a host with a log on disk and TCP, as a task of this thread's executor.
     ///
     /// Await [`stop`](Self::stop) before the executor ends. Ending without it is like a crash.
     ///
@@ -61,27 +63,27 @@ impl Host {
     /// If a setting is out of range, the port cannot be bound, or the directory is in use, another node's or damaged.
     ///
     /// # Panics
-    /// Outside a glommio executor. [`HostHandle::spawn`] works anywhere.
+    /// Outside a glommio executor or [`IoBackend::run`]. [`HostHandle::spawn`] works anywhere.
     pub async fn open(config: HostConfig, io: impl Into<IoConfig>) -> Result<Self, Error> {
         let (host, work) = assemble(config, io.into()).await?;
-        glommio::spawn_local(work).detach();
+        spawn(work).detach();
         Ok(host)
     }
 
-    /// Starts a host on your own parts, as a task of the glommio executor that calls it. Unlike a plain task with the
+    /// Starts a host on your own parts, as a task of the executor that calls it. Unlike a plain task with the
     /// future of [`Host::new`], it lets the executor poll its I/O however busy the host is.
     ///
     /// # Errors
     /// If a setting is out of range.
     ///
     /// # Panics
-    /// Outside a glommio executor.
+    /// Outside a glommio executor or [`IoBackend::run`].
     pub fn open_with<S: Storage, T: Transport, D: FailureDetector, C: Clock>(
         config: HostConfig,
         parts: Parts<S, T, D, C>,
     ) -> Result<Self, Error> {
         let (host, work) = Self::new(config, parts)?;
-        glommio::spawn_local(paced(work)).detach();
+        spawn(paced(work)).detach();
         Ok(host)
     }
 }
@@ -91,17 +93,18 @@ impl HostHandle {
     /// open. The thread ends when the host has stopped.
     ///
     /// # Errors
-    /// Those of [`Host::open`], or if the system refuses the thread, the CPU or an `io_uring`.
+    /// Those of [`Host::open`], or if the system refuses the thread, the CPU or an `io_uring` that is demanded.
     pub fn spawn(config: HostConfig, io: impl Into<IoConfig>) -> Result<Self, Error> {
         let (io, (opened, opening)) = (io.into(), mpsc::channel());
         let thread = thread::Builder::new()
             .name(format!("raft-host-{}", config.node.0))
             .spawn(move || {
-                make_executor(io.cpu)?.run(async {
+                io.cpu.map_or(Ok(()), pin_to)?;
+                io.backend.run(async {
                     let (host, work) = assemble(config, io).await?;
                     _ = opened.send(host.handle());
                     work.await
-                })
+                })?
             })
             .map_err(|error| refusal(format!("cannot start the host's thread: {error}")))?;
         opening.recv().map_err(|_| match thread.join() {
@@ -134,27 +137,16 @@ async fn assemble(
     Ok((host, paced(work)))
 }
 
-/// Pins this thread, and makes its executor.
-fn make_executor(cpu: Option<usize>) -> Result<LocalExecutor, Error> {
-    if let Some(cpu) = cpu {
-        let mut cpus = CpuSet::new();
-        if cpu < CpuSet::MAX_CPU {
-            cpus.set(cpu);
-        }
-        sched_setaffinity(None, &cpus).map_err(|_| {
+fn pin_to(cpu: usize) -> Result<(), Error> {
+    let mut cpus = CpuSet::new();
+    if cpu < CpuSet::MAX_CPU {
+        cpus.set(cpu);
+    }
+    sched_setaffinity(None, &cpus).map_err(|_| {
             refusal(format!(
                 "cannot pin the host to CPU {cpu}: set IoConfig::cpu to a CPU that this process may use, or to None"
             ))
-        })?;
-    }
-    // By default glommio locks 10 MiB, which is more than the usual limit for all of a user's processes.
-    LocalExecutorBuilder::new(Placement::Unbound).io_memory(0).make().map_err(|error| {
-        refusal(format!(
-            "cannot set up io_uring ({error}): a host needs Linux 5.8 or later with io_uring allowed (see \
-             kernel.io_uring_disabled, and a container's seccomp profile), 512 KiB of lockable memory (ulimit -l) \
-             and free file descriptors (ulimit -n)"
-        ))
-    })
+})
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
-//! The bundled parts, on glommio: a log with direct I/O, TCP, and the system's clocks.
+//! The bundled parts, on glommio or `epoll`: a log with direct I/O, TCP, and the system's clocks.
 
 mod clock;
 mod disk;
 pub(crate) mod host;
+pub(crate) mod runtime;
 mod tcp;
 #[cfg(test)]
 mod tests;

@@ -6,10 +6,10 @@ use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use futures_lite::future;
-use glommio::{LocalExecutorBuilder, Placement};
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 
 use super::clock::sleep;
+use super::runtime::IoBackend;
 
 /// Only a test that hangs waits this long.
 pub(super) const PATIENCE: Duration = Duration::from_mins(2);
@@ -36,11 +36,11 @@ impl Reserved {
 
 /// Runs a test in an executor of its own.
 pub(super) fn run(test: impl Future<Output = ()>) {
-    let executor = LocalExecutorBuilder::new(Placement::Unbound).io_memory(0).make().unwrap();
-    executor.run(future::or(test, async {
+    let watchdog = async {
         sleep(PATIENCE).await;
         panic!("the test hangs");
-    }));
+    };
+    IoBackend::Auto.run(future::or(test, watchdog)).unwrap();
 }
 
 /// Lets the executor work until the condition holds.

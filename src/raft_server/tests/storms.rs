@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_lite::future;
 use sunstar_base::{Sequence, SessionId};
 use sunstar_history::{Answer, Begun, Operation, Outcome, Place, Record, Status};
+use sunstar_testbed::extent;
 
 use super::store::Store;
 use super::{SECOND, drop_notes, seeds, status};
@@ -29,7 +30,7 @@ struct History {
 #[test]
 fn histories_are_linearizable_and_groups_come_to_rest() {
     let (mut answered, mut runs, mut failed) = (0, 0, Vec::new());
-    for seed in seeds(0..SEEDS) {
+    for seed in seeds(0..SEEDS / extent(4, 1)) {
         match catch_unwind(AssertUnwindSafe(|| storm(seed))) {
             Ok(records) => answered += records.iter().filter_map(Record::answer).count(),
             Err(_) => failed.push(seed),

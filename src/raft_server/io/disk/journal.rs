@@ -5,7 +5,6 @@ use std::sync::{Arc, Weak};
 
 use futures_channel::{mpsc, oneshot};
 use futures_lite::{FutureExt, StreamExt};
-use glommio::timer::Timer;
 use sunstar_base::GroupId;
 use sunstar_wal::{BatchNumber, Log, SegmentId, Write};
 
@@ -16,6 +15,7 @@ use super::end_mark::EndMarkWriter;
 use super::recovery::Found;
 use super::segment::Segment;
 use super::spares::Spares;
+use crate::io::runtime::Timer;
 use crate::parts::{Record, StorageError, StoredLog};
 
 /// The bytes of copies that even the smallest write may carry. They add little to its latency.
@@ -173,7 +173,7 @@ impl Journal {
         writes: Vec<Write>,
     ) -> Result<(), StorageError> {
         for Write { write, segment, offset, bytes } in writes {
-            self.segment(directory, segment).await?.write(bytes, offset).await?;
+            self.segment(directory, segment).await?.write(directory, bytes, offset).await?;
             self.wal.written(write);
             if offset == 0 {
                 self.spares.note_segment(&mut self.wal, directory);

@@ -8,6 +8,8 @@
 //!       └───────▶ snapshot ───────────────────────╎─▶ snapshot files
 //! ```
 //!
+//! On `epoll`, a fourth thread makes the journal's writes.
+//!
 //! The host drops futures that it gives up. glommio then only asks the kernel to cancel, so a dropped write may land
 //! after a later one, and a dropped `open` leaks its descriptor. Therefore no caller's future owns an operation: the
 //! journal's task and the threads finish what they have begun, in order, and the directory stays locked until then.
@@ -40,6 +42,7 @@ use self::directory::Directory;
 use self::journal::{Journal, Reply, Request};
 use self::snapshot::Snapshots;
 pub use self::snapshot::{DiskSnapshotReader, DiskSnapshotWriter};
+use super::runtime::spawn;
 use crate::parts::{Record, Storage, StorageError, StoredLog};
 
 /// Keeps a host's logs and snapshots in one directory.
@@ -89,7 +92,7 @@ impl DiskStorage {
     /// - [`StorageError::Io`] if the system refuses, as it does on a full disk.
     ///
     /// # Panics
-    /// Outside a glommio executor.
+    /// Outside a glommio executor or [`IoBackend::run`](crate::IoBackend::run).
     pub async fn open(directory: &Path, node: NodeId) -> Result<Self, StorageError> {
         Self::open_with(directory, node, Options::default()).await
     }
@@ -100,7 +103,7 @@ impl DiskStorage {
         let directory = Arc::clone(&found.directory);
         let snapshots = Snapshots::new(&directory, files, found.marker.identity());
         let (journal, requests) = mpsc::unbounded();
-        glommio::spawn_local(Journal::open(found, options).await?.serve(requests)).detach();
+        spawn(Journal::open(found, options).await?.serve(requests)).detach();
         Ok(Self { directory, journal, snapshots })
     }
 

@@ -1,13 +1,19 @@
 //! The segment file that the log is writing.
 
+use std::fs::File;
 use std::io;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use glommio::io::{BufferedFile, DmaFile, OpenOptions};
 use rustix::fs::{OFlags, fcntl_getfl};
-use sunstar_wal::SegmentId;
+use sunstar_wal::{BLOCK, SegmentId};
 
-use super::directory::failed;
+use super::directory::{Directory, failed};
+use super::worker::Worker;
+use crate::io::runtime::is_on_epoll;
 use crate::parts::StorageError;
 
 /// An open segment, whose writes are durable when they complete.
@@ -20,6 +26,8 @@ pub(super) struct Segment {
 enum Handle {
     Direct(DmaFile),
     Buffered(BufferedFile),
+    /// On `epoll` a thread writes the file, and shares it only during a write.
+    Blocking(Arc<File>, Worker<()>),
 }
 
 impl Segment {
@@ -29,30 +37,57 @@ impl Segment {
         path: PathBuf,
         wants_direct: bool,
     ) -> Result<Self, StorageError> {
-        let file = open(&path, wants_direct).await.map_err(failed("open", &path))?;
+        let opened = if is_on_epoll() {
+            let (worker, path) = (Worker::start("raft-log", ())?, path.clone());
+            let opened = worker.run(move |()| open_blocking(&path, wants_direct)).await;
+            opened.map(|file| Handle::Blocking(file.into(), worker))
+        } else {
+            open(&path, wants_direct).await
+        };
+        let file = opened.map_err(failed("open", &path))?;
         Ok(Self { id, path, file })
     }
 
     pub(super) fn is_direct(&self) -> bool {
         // On tmpfs, glommio leaves the flag out by itself.
-        let has_flag = |file| fcntl_getfl(file).is_ok_and(|flags| flags.contains(OFlags::DIRECT));
-        matches!(&self.file, Handle::Direct(file) if has_flag(file))
+        let has_flag = |file: BorrowedFd<'_>| {
+            fcntl_getfl(file).is_ok_and(|flags| flags.contains(OFlags::DIRECT))
+        };
+        match &self.file {
+            Handle::Direct(file) => has_flag(file.as_fd()),
+            Handle::Buffered(_) => false,
+            Handle::Blocking(file, _) => has_flag(file.as_fd()),
+        }
     }
 
-    pub(super) async fn write(&self, bytes: Vec<u8>, offset: u64) -> Result<(), StorageError> {
+    pub(super) async fn write(
+        &self,
+        directory: &Arc<Directory>,
+        bytes: Vec<u8>,
+        offset: u64,
+    ) -> Result<(), StorageError> {
         let length = bytes.len();
         let written = match &self.file {
             Handle::Direct(file) => {
                 let mut buffer = file.alloc_dma_buffer(length);
                 buffer.as_bytes_mut().copy_from_slice(&bytes);
-                file.write_at(buffer, offset).await
+                file.write_at(buffer, offset).await.map_err(io::Error::from)
             }
-            Handle::Buffered(file) => file.write_at(bytes, offset).await,
+            Handle::Buffered(file) => file.write_at(bytes, offset).await.map_err(io::Error::from),
+            Handle::Blocking(file, worker) => {
+                let (file, locked) = (Arc::clone(file), Arc::clone(directory));
+                // The directory stays locked during the write, even if the executor ends meanwhile.
+                let write = move |(): &mut ()| {
+                    let _locked = locked;
+                    write_aligned(&file, &bytes, offset)
+                };
+                worker.run(write).await
+            }
         };
         let error = match written {
             Ok(count) if count == length => return Ok(()),
             Ok(count) => io::Error::other(format!("the disk took {count} of {length} bytes")),
-            Err(error) => error.into(),
+            Err(error) => error,
         };
         Err(failed("write", &self.path)(error))
     }
@@ -63,6 +98,7 @@ impl Segment {
         _ = match self.file {
             Handle::Direct(file) => file.close().await,
             Handle::Buffered(file) => file.close().await,
+            Handle::Blocking(..) => Ok(()),
         };
     }
 }
@@ -77,4 +113,20 @@ async fn open(path: &Path, wants_direct: bool) -> io::Result<Handle> {
         }
     }
     Ok(Handle::Buffered(options.buffered_open(path).await?))
+}
+
+fn open_blocking(path: &Path, wants_direct: bool) -> io::Result<File> {
+    let open = |flags| File::options().write(true).custom_flags(libc::O_DSYNC | flags).open(path);
+    match open(if wants_direct { libc::O_DIRECT } else { 0 }) {
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => open(0),
+        opened => opened,
+    }
+}
+
+fn write_aligned(file: &File, bytes: &[u8], offset: u64) -> io::Result<usize> {
+    let mut memory = Vec::<u8>::with_capacity(bytes.len() + BLOCK);
+    let start = memory.as_ptr().align_offset(BLOCK);
+    memory.resize(start, 0);
+    memory.extend_from_slice(bytes);
+    file.write_at(&memory[start..], offset)
 }

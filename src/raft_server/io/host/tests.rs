@@ -8,6 +8,7 @@ use sunstar_wal::{BLOCK, SegmentId, SegmentView};
 use tempfile::TempDir;
 
 use super::*;
+use crate::io::runtime::is_on_epoll;
 use crate::io::tests::{PATIENCE, Reserved, run, until};
 use crate::{
     BoxError, GroupConfig, GroupId, Handle, Members, NodeId, Position, Reason, StateMachine,
@@ -59,7 +60,11 @@ impl Site {
     }
 
     fn spawn(&self, group: &GroupConfig) -> Handle<Journal> {
-        let host = HostHandle::spawn(self.config(), self.io()).unwrap();
+        self.spawn_on(IoBackend::Auto, group)
+    }
+
+    fn spawn_on(&self, backend: IoBackend, group: &GroupConfig) -> Handle<Journal> {
+        let host = HostHandle::spawn(self.config(), IoConfig { backend, ..self.io() }).unwrap();
         host.start(group.clone(), Journal::default).wait().unwrap()
     }
 }
@@ -119,6 +124,30 @@ fn three_hosts_take_commands_from_threads_and_tokio_and_keep_them_over_a_restart
     }
     for server in &servers {
         server.host().stop().wait().unwrap();
+    }
+}
+
+#[test]
+fn hosts_on_both_back_ends_form_a_group_and_change_places() {
+    use IoBackend::{Auto, Epoll};
+    let sites = [1, 2].map(Site::new);
+    let (group, mut expected) = (group_of(&sites), Vec::<u8>::new());
+    for backends in [[Epoll, Auto], [Auto, Epoll]] {
+        let servers = [0, 1].map(|it| sites[it].spawn_on(backends[it], &group));
+        for (byte, server) in (1..).zip(&servers) {
+            server.ready().wait().unwrap();
+            assert!(contents(server) == expected);
+            // More than a socket takes at once.
+            let command = vec![byte; 1 << 20];
+            expected.extend(&command);
+            assert_eq!(server.submit(command).wait().unwrap(), expected.len());
+        }
+        for (server, backend) in servers.iter().zip(backends) {
+            assert!(backend == Auto || server.read(|_| is_on_epoll()).wait().unwrap());
+        }
+        for server in &servers {
+            server.host().stop().wait().unwrap();
+        }
     }
 }
 

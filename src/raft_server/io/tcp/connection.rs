@@ -4,12 +4,11 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::io;
 use std::task::{Context, Poll, Waker, ready};
 
-use glommio::Task;
-
 use super::queues::Backlog;
 use super::socket::Socket;
 use super::wire::{Greeting, Packet};
 use crate::api::members::Address;
+use crate::io::runtime::{Task, spawn};
 
 /// A connection, from the dial or the accept until it is closed.
 #[derive(Default)]
@@ -47,7 +46,7 @@ impl Connection {
     /// Runs `work` until the connection is closed.
     pub(super) fn spawn(&self, work: impl Future<Output = ()> + 'static) {
         // glommio polls a new task at once, so the task may have closed the connection already.
-        let task = glommio::spawn_local(work);
+        let task = spawn(work);
         if !self.is_closed.get() {
             self.tasks.borrow_mut().push(task);
         }

@@ -10,12 +10,10 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::time::Duration;
 
-use glommio::net::TcpListener;
-
 use super::connection::Connection;
 use super::faults::{Fault, FaultLog};
 use super::queues::Inbox;
-use super::socket::Socket;
+use super::socket::{Listener, Socket};
 use super::wire::{Decoder, Greeting, Item, Packet, WireError};
 use crate::api::members::Address;
 use crate::io::clock::sleep;
@@ -69,7 +67,7 @@ impl Links {
     }
 
     /// Accepts connections until the transport closes.
-    pub(super) async fn listen(self: Rc<Self>, listener: TcpListener) {
+    pub(super) async fn listen(self: Rc<Self>, listener: Listener) {
         loop {
             while self.select(|it| it.dialled.is_none() && it.peer.get().is_none()).len()
                 >= UNGREETED_MAX
@@ -78,14 +76,13 @@ impl Links {
             }
             match listener.accept().await {
                 _ if self.is_closing.get() => return,
-                Ok(stream) => {
-                    // It fails if the other end has gone already.
-                    let Ok(socket) = Socket::new(stream) else { continue };
+                Ok(None) => {}
+                Ok(Some(socket)) => {
                     let connection = self.add(None);
                     connection.spawn(self.clone().serve(connection.clone(), socket));
                 }
                 Err(error) => {
-                    self.note(&Fault::Accept(error.into()), None, "unknown");
+                    self.note(&Fault::Accept(error), None, "unknown");
                     sleep(ACCEPT_PAUSE).await;
                 }
             }

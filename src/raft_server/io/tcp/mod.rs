@@ -21,7 +21,6 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use glommio::Task;
 use rustix::io::Errno;
 
 use self::links::{Links, SWEEP_INTERVAL};
@@ -29,6 +28,7 @@ use self::socket::Port;
 use self::wire::Greeting;
 use super::clock::{SystemClock, sleep};
 use super::refusal;
+use super::runtime::{Task, spawn};
 use crate::api::error::Error;
 use crate::api::members::Address;
 use crate::parts::{Arrival, Clock, Transport};
@@ -36,7 +36,7 @@ use crate::parts::{Arrival, Clock, Transport};
 /// How often a closing transport waits a millisecond for its sockets to take the last frames.
 const CLOSING_PAUSES_MAX: u32 = 200;
 
-/// Carries frames over TCP, inside a glommio executor. An address is `host:port`, with a name, an IPv4 address or an
+/// Carries frames over TCP. An address is `host:port`, with a name, an IPv4 address or an
 /// IPv6 address in brackets.
 ///
 /// It neither encrypts nor authenticates, so keep its port in a network that you trust.
@@ -54,7 +54,7 @@ impl TcpTransport {
     /// If an address has no port, or `listen` is not this machine's or stays in use for a second.
     ///
     /// # Panics
-    /// Outside a glommio executor.
+    /// Outside a glommio executor or [`IoBackend::run`](crate::IoBackend::run).
     pub async fn bind(listen: &str, advertised: &Address) -> Result<Self, Error> {
         advertised.check()?;
         check_port(advertised.as_str(), "the host's address")?;
@@ -66,9 +66,9 @@ impl TcpTransport {
         let mut transport = Self { links: links.clone(), ports, tasks: Vec::new() };
         for port in &transport.ports {
             let listener = port.listener().map_err(refused)?;
-            transport.tasks.push(glommio::spawn_local(links.clone().listen(listener)));
+            transport.tasks.push(spawn(links.clone().listen(listener)));
         }
-        transport.tasks.push(glommio::spawn_local(async move {
+        transport.tasks.push(spawn(async move {
             loop {
                 sleep(SWEEP_INTERVAL).await;
                 links.sweep();

@@ -9,13 +9,16 @@ use std::task::{Context, Poll, ready};
 use std::thread;
 use std::time::Duration;
 
+use async_io::Async;
 use futures_channel::oneshot;
+use futures_lite::io::BufReader;
 use futures_lite::{AsyncBufRead, AsyncWrite, future};
 use glommio::net::{Preallocated, TcpListener, TcpStream};
 use rustix::io::{Errno, FdFlags, fcntl_setfd};
-use rustix::net::{SendAncillaryBuffer, SendFlags, Shutdown, sockopt};
+use rustix::net::{SendAncillaryBuffer, SendFlags, Shutdown, getpeername, getsockname, sockopt};
 
 use crate::io::clock::sleep;
+use crate::io::runtime::is_on_epoll;
 
 /// For each of a name's addresses. It lets the kernel repeat a lost SYN once.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -29,12 +32,22 @@ const READ_BYTES: usize = 64 << 10;
 /// A listening socket, which frees its port when it is dropped.
 pub(super) struct Port(net::TcpListener);
 
+/// The executor's copy of a [`Port`].
+pub(super) enum Listener {
+    Glommio(TcpListener),
+    Epoll(Async<net::TcpListener>),
+}
+
 /// A connected socket, which one task reads while others write.
 pub(super) struct Socket {
-    /// With a buffer, glommio receives inside the ring, which costs no system call of its own.
-    stream: RefCell<TcpStream<Preallocated>>,
+    stream: RefCell<Box<dyn Stream>>,
     descriptor: RawFd,
 }
+
+/// A socket as either executor has it.
+trait Stream: AsyncBufRead + AsyncWrite + Unpin {}
+
+impl<S: AsyncBufRead + AsyncWrite + Unpin> Stream for S {}
 
 impl Port {
     /// Listens on each address of `name` that is this machine's.
@@ -63,10 +76,13 @@ impl Port {
     }
 
     #[expect(unsafe_code, reason = "glommio takes a socket that others bound only by number")]
-    pub(super) fn listener(&self) -> io::Result<TcpListener> {
-        let descriptor = self.0.try_clone()?.into_raw_fd();
+    pub(super) fn listener(&self) -> io::Result<Listener> {
+        let copy = self.0.try_clone()?;
+        if is_on_epoll() {
+            return Async::new(copy).map(Listener::Epoll);
+        }
         // SAFETY: the descriptor was just given up by its owner, and it is a listening socket.
-        Ok(unsafe { TcpListener::from_raw_fd(descriptor) })
+        Ok(Listener::Glommio(unsafe { TcpListener::from_raw_fd(copy.into_raw_fd()) }))
     }
 }
 
@@ -74,6 +90,16 @@ impl Port {
 impl Drop for Port {
     fn drop(&mut self) {
         _ = rustix::net::shutdown(&self.0, Shutdown::Read);
+    }
+}
+
+impl Listener {
+    /// Waits for a connection. Returns `None` if its other end has gone already.
+    pub(super) async fn accept(&self) -> io::Result<Option<Socket>> {
+        Ok(match self {
+            Self::Glommio(listener) => Socket::on_glommio(listener.accept().await?).ok(),
+            Self::Epoll(listener) => Socket::on_epoll(listener.accept().await?.0).ok(),
+        })
     }
 }
 
@@ -86,7 +112,13 @@ impl Socket {
     pub(super) async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<Self> {
         let mut failure = no_address();
         for address in addresses {
-            let connect = async { Self::new(TcpStream::connect(address).await?) };
+            let connect = async {
+                if is_on_epoll() {
+                    Self::on_epoll(Async::<net::TcpStream>::connect(address).await?)
+                } else {
+                    Self::on_glommio(TcpStream::connect(address).await?)
+                }
+            };
             let timeout = async {
                 sleep(CONNECT_TIMEOUT).await;
                 Err(ErrorKind::TimedOut.into())
@@ -99,12 +131,19 @@ impl Socket {
         Err(failure)
     }
 
-    pub(super) fn new(stream: TcpStream) -> io::Result<Self> {
+    /// With a buffer, glommio receives inside the ring, which costs no system call of its own.
+    fn on_glommio(stream: TcpStream) -> io::Result<Self> {
+        Self::new(stream.as_raw_fd(), Box::new(stream.buffered_with(Preallocated::new(READ_BYTES))))
+    }
+
+    fn on_epoll(stream: Async<net::TcpStream>) -> io::Result<Self> {
+        Self::new(stream.as_raw_fd(), Box::new(BufReader::with_capacity(READ_BYTES, stream)))
+    }
+
+    fn new(descriptor: RawFd, stream: Box<dyn Stream>) -> io::Result<Self> {
+        let socket = Self { stream: stream.into(), descriptor };
         // A dial to a free port of this machine may get that very port as its own, and would then keep a host from it.
-        let is_looped = stream.local_addr()? == stream.peer_addr()?;
-        let descriptor = stream.as_raw_fd();
-        let stream = RefCell::new(stream.buffered_with(Preallocated::new(READ_BYTES)));
-        let socket = Self { stream, descriptor };
+        let is_looped = Some(getsockname(&socket)?) == getpeername(&socket)?;
         // glommio accepts without this flag, and a child process would keep the connection open.
         fcntl_setfd(&socket, FdFlags::CLOEXEC)?;
         sockopt::set_socket_reuseaddr(&socket, true)?;
@@ -115,8 +154,8 @@ impl Socket {
 
     /// The other end's IP address and port, for the log.
     pub(super) fn remote(&self) -> String {
-        let address = self.stream.borrow().peer_addr();
-        address.map_or_else(|_| "unknown".to_owned(), |address| address.to_string())
+        let address = getpeername(self).ok().flatten().and_then(|it| SocketAddr::try_from(it).ok());
+        address.map_or_else(|| "unknown".to_owned(), |address| address.to_string())
     }
 
     /// Passes what has arrived to `consume`: no bytes if the other end has closed.
@@ -144,7 +183,7 @@ impl Socket {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         match self.write(slices) {
-            // glommio's write may raise `SIGPIPE` on a broken socket, but it is the only way to wait for room.
+            // The executor's write may raise `SIGPIPE` on a broken socket, but it is the only way to wait for room.
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 Pin::new(&mut *self.stream.borrow_mut()).poll_write_vectored(context, slices)
             }

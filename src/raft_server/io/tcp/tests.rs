@@ -2,9 +2,10 @@
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::net::{TcpListener, TcpStream};
 
+use async_io::Async;
 use futures_lite::{AsyncReadExt, AsyncWriteExt, future};
-use glommio::net::TcpStream;
 
 use super::faults::{Fault, FaultLog};
 use super::links::{GREETING_SWEEPS, IDLE_SWEEPS};
@@ -63,8 +64,8 @@ impl End {
     }
 
     /// Connects as no transport would, and writes `bytes`.
-    async fn visit(&self, bytes: &[u8]) -> TcpStream {
-        let mut stream = TcpStream::connect(self.port.address).await.unwrap();
+    async fn visit(&self, bytes: &[u8]) -> Async<TcpStream> {
+        let mut stream = Async::<TcpStream>::connect(self.port.address).await.unwrap();
         stream.write_all(bytes).await.unwrap();
         stream
     }
@@ -86,7 +87,7 @@ fn connection_bytes(address: &Address, frame: &[u8]) -> Vec<u8> {
 }
 
 /// Completes when the other end has closed or reset the connection.
-async fn closed(mut stream: TcpStream) {
+async fn closed(mut stream: Async<TcpStream>) {
     _ = stream.read_to_end(&mut Vec::new()).await;
 }
 
@@ -247,11 +248,11 @@ fn strangers_and_damaged_frames_end_only_their_own_connection() {
 fn a_dialled_stranger_is_reported_whether_it_talks_or_not() {
     run(async {
         let mut a = End::new().await;
-        let stranger = glommio::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = Address::from(stranger.local_addr().unwrap());
+        let stranger = Async::<TcpListener>::bind(([127, 0, 0, 1], 0)).unwrap();
+        let address = Address::from(stranger.get_ref().local_addr().unwrap());
         for answer in [&b"-ERR unknown command\r\n"[..], b""] {
             a.send(&address, b"frame");
-            let mut stream = stranger.accept().await.unwrap();
+            let mut stream = stranger.accept().await.unwrap().0;
             stream.read_exact(&mut [0]).await.unwrap();
             stream.write_all(answer).await.unwrap();
             a.sweep(if answer.is_empty() { GREETING_SWEEPS + 1 } else { 0 });

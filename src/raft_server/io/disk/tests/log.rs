@@ -1,7 +1,6 @@
 //! Large writes, torn writes, and the log's use of the disk.
 
 use futures_lite::future::poll_once;
-use glommio::timer::sleep;
 use sunstar_raft::{Doubt, HardState};
 
 use super::*;
@@ -184,7 +183,7 @@ fn an_idle_log_writes_its_closing_batch() {
         let storage = DiskStorage::open_with(directory.path(), NODE, options).await.unwrap();
         write(&storage, GROUP, [RESET, entry(1, 1, 3_000)]).await;
         while batches(&fs::read(&path).unwrap()).len() < 3 {
-            sleep(POLL).await;
+            crate::io::clock::sleep(POLL).await;
         }
         // The journal answers only after the closing batch is complete.
         read(&storage, GROUP).await;

@@ -32,7 +32,10 @@ type Image = BTreeMap<String, Vec<u8>>;
 fn run<T>(future: impl Future<Output = T>) -> T {
     // If a time slice ends before its first task has run, the executor parks for ever.
     let builder = glommio::LocalExecutorBuilder::default().io_memory(0).preempt_timer(NEVER);
-    builder.make().expect("an executor").run(future)
+    match builder.make() {
+        Ok(executor) => executor.run(future),
+        Err(_) => crate::IoBackend::Epoll.run(future).expect("an executor"),
+    }
 }
 
 fn temporary() -> TempDir {

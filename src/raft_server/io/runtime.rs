@@ -1,0 +1,150 @@
+//! The executor of the bundled parts: glommio, or one on `epoll` where glommio cannot start.
+//!
+//! A thread is on `epoll` only within [`IoBackend::run`]. Everywhere else the parts expect the caller's own glommio
+//! executor.
+
+use std::cell::RefCell;
+use std::pin::Pin;
+use std::rc::{Rc, Weak};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use async_executor::LocalExecutor;
+use futures_lite::FutureExt;
+use glommio::{LocalExecutorBuilder, Placement};
+use rustix::event::epoll::{self, CreateFlags};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use super::refusal;
+use crate::api::error::Error;
+
+/// The bytes of lockable memory without which glommio does not start.
+const GLOMMIO_MEMLOCK: u64 = 512 << 10;
+
+thread_local! {
+    /// This thread's executor while it runs on `epoll`.
+    static ON_EPOLL: RefCell<Weak<LocalExecutor<'static>>> = const { RefCell::new(Weak::new()) };
+}
+
+/// Which of the kernel's interfaces the bundled parts use. Files, frames and durability are the same on both.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum IoBackend {
+    /// `io_uring` where glommio can start, and otherwise `epoll`.
+    #[default]
+    Auto,
+    /// glommio on `io_uring`.
+    IoUring,
+    /// `epoll`, and a thread for the log's writes. Code on such an executor must not call glommio.
+    Epoll,
+}
+
+impl IoBackend {
+    /// Runs `future` on this thread, in a new executor on which hosts and the bundled parts work.
+    ///
+    /// # Errors
+    /// If `io_uring` is demanded, and the system refuses it, or if file descriptors have run out.
+    pub fn run<T>(self, future: impl Future<Output = T>) -> Result<T, Error> {
+        if self != Self::Epoll {
+            match make_glommio() {
+                Ok(executor) => return Ok(executor.run(future)),
+                Err(why) if self == Self::IoUring => return Err(refusal(why)),
+                Err(why) => tracing::warn!("running on epoll: {why}"),
+            }
+        }
+        check_descriptors()?;
+        let executor = Rc::new(LocalExecutor::new());
+        assert!(!is_on_epoll(), "this thread runs an executor already");
+        ON_EPOLL.set(Rc::downgrade(&executor));
+        Ok(async_io::block_on(executor.run(future)))
+    }
+}
+
+fn make_glommio() -> Result<glommio::LocalExecutor, String> {
+    let Rlimit { current, maximum } = getrlimit(Resource::Memlock);
+    if current.is_some_and(|bytes| bytes < GLOMMIO_MEMLOCK) {
+        _ = setrlimit(Resource::Memlock, Rlimit { current: maximum, maximum });
+    }
+    // By default glommio locks 10 MiB, which is more than the usual limit for all of a user's processes.
+    LocalExecutorBuilder::new(Placement::Unbound).io_memory(0).make().map_err(|error| {
+        format!(
+            "cannot set up io_uring ({error}): it needs Linux 5.8 or later with io_uring allowed (see \
+             kernel.io_uring_disabled, and a container's seccomp profile), 512 KiB of lockable memory (ulimit -l) \
+             and free file descriptors (ulimit -n)"
+        )
+    })
+}
+
+/// async-io panics if it cannot open the three descriptors of its poller.
+fn check_descriptors() -> Result<(), Error> {
+    let opened: Result<Vec<_>, _> = (0..3).map(|_| epoll::create(CreateFlags::CLOEXEC)).collect();
+    opened.map(drop).map_err(|error| {
+        refusal(format!("cannot set up epoll ({error}): raise the limit of open files (ulimit -n)"))
+    })
+}
+
+pub(super) fn is_on_epoll() -> bool {
+    ON_EPOLL.with_borrow(|executor| executor.strong_count() > 0)
+}
+
+/// Starts a task on this thread's executor, which may poll it at once.
+pub(super) fn spawn<T: 'static>(work: impl Future<Output = T> + 'static) -> Task<T> {
+    match ON_EPOLL.with_borrow(Weak::upgrade) {
+        Some(executor) => Task::Epoll(executor.spawn(work)),
+        None => Task::Glommio(glommio::spawn_local(work)),
+    }
+}
+
+/// A running future. Dropping it cancels it.
+pub(super) enum Task<T> {
+    Glommio(glommio::Task<T>),
+    Epoll(async_executor::Task<T>),
+}
+
+impl<T> Task<T> {
+    /// Lets the task run to its end.
+    pub(super) fn detach(self) {
+        match self {
+            Self::Glommio(task) => drop(task.detach()),
+            Self::Epoll(task) => task.detach(),
+        }
+    }
+}
+
+impl<T> Future for Task<T> {
+    type Output = T;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
+        match self.get_mut() {
+            Self::Glommio(task) => task.poll(context),
+            Self::Epoll(task) => task.poll(context),
+        }
+    }
+}
+
+/// A timer of this thread's executor.
+pub(super) enum Timer {
+    Glommio(glommio::timer::Timer),
+    Epoll(async_io::Timer),
+}
+
+impl Timer {
+    pub(super) fn new(span: Duration) -> Self {
+        if is_on_epoll() {
+            Self::Epoll(async_io::Timer::after(span))
+        } else {
+            Self::Glommio(glommio::timer::Timer::new(span))
+        }
+    }
+}
+
+impl Future for Timer {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        match self.get_mut() {
+            Self::Glommio(timer) => timer.poll(context).map(drop),
+            Self::Epoll(timer) => timer.poll(context).map(drop),
+        }
+    }
+}
