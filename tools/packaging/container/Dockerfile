@@ -16,6 +16,8 @@ COPY tools/packaging/container/sunstar.toml /etc/sunstar/
 ENV SUNSTAR_CONFIG=/etc/sunstar/sunstar.toml
 USER 7400:7400
 VOLUME /var/lib/sunstar
+# Backups and exports spool there, also under a read-only root.
+VOLUME /tmp
 EXPOSE 6379 7400 7401 7402
 ENTRYPOINT ["sunstar"]
 CMD ["start"]

@@ -1,4 +1,4 @@
-# A three-node cluster. It needs the Secret `sunstar` and the seccomp profile: see docs/install.md.
+# A three-node cluster. It needs the Secret `sunstar`: see docs/install.md.
 apiVersion: v1
 kind: Service
 metadata:
@@ -160,7 +160,8 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
-            seccompProfile: {type: Localhost, localhostProfile: sunstar/seccomp.json}
+            # For io_uring in place of epoll, once the profile is on every worker: see docs/install.md.
+            # seccompProfile: {type: Localhost, localhostProfile: sunstar/seccomp.json}
           volumeMounts:
             - {name: data, mountPath: /var/lib/sunstar}
             - {name: tmp, mountPath: /tmp}

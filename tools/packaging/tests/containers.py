@@ -79,7 +79,8 @@ def a_profile_without_io_uring_is_explained(cluster):
         seccomp["syscalls"] = [rule for rule in seccomp["syscalls"] if "io_uring_setup" not in rule["names"]]
 
     pod.start(9, block)
-    expect(pod.process.wait(120) == 1 and "seccomp profile" in pod.log(), pod.log())
+    await_probe(pod, "readiness", 200)
+    expect("running on epoll" in pod.log() and "seccomp profile" in pod.log(), pod.log())
     pod.vanish()
 
 
