@@ -175,6 +175,7 @@ impl View<'_> {
             if present.voters_next == wanted { raft.configuration_index() } else { Index(1) };
         let waits = |&node: &NodeId| {
             wanted.contains(&node)
+                && core.peers.is_up(node)
                 && raft.is_member_in_doubt(node)
                 && raft.match_index(node) >= Some(needed)
         };
