@@ -23,11 +23,18 @@ pub(super) enum WritePath {
 
 /// What operators are told of [`WritePath::PageCache`].
 pub(super) const PAGE_CACHE_ADVICE: &str = "The log is synced through the page cache, which is slower, and durable only \
-    if a disk lies below this file system: prefer ext4 or XFS";
+    if a disk lies below this file system: prefer XFS, or ext4 without data=journal";
 
 /// Checks that `directory` does not lie in memory, and takes a durable write.
 pub(super) fn check_disk(directory: &Path) -> Result<WritePath, PreflightError> {
     refuse_memory(directory)?;
+    // A container does not see the layers of its own overlay, so other errors say nothing.
+    let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    if let Some(upper) = directory.canonicalize().ok().and_then(|it| upper_layer(&mounts, &it))
+        && let Err(PreflightError::NotADisk { file_system, .. }) = refuse_memory(upper)
+    {
+        return Err(PreflightError::NotADisk { path: directory.to_owned(), file_system });
+    }
     let path = directory.join("direct-io-check.tmp");
     let checked = try_disk(&path);
     // A file that is left behind is replaced by the next check.
@@ -58,6 +65,15 @@ fn refuse_memory(directory: &Path) -> Result<(), PreflightError> {
         Ok(RAMFS) => Err(PreflightError::NotADisk { path, file_system: "ramfs" }),
         _ => Ok(()),
     }
+}
+
+/// Where the files of `directory` are really written, if it lies on an overlay. Source: `proc_pid_mountinfo(5)`.
+fn upper_layer<'a>(mounts: &'a str, directory: &Path) -> Option<&'a Path> {
+    let points = mounts.lines().filter_map(|line| Some((line.split(' ').nth(4)?, line)));
+    let above = points.filter(|(point, _)| directory.starts_with(point));
+    let (_, innermost) = above.max_by_key(|(point, _)| point.len())?;
+    let upper = innermost.split(',').find_map(|option| option.strip_prefix("upperdir="))?;
+    Some(Path::new(upper)).filter(|path| path.is_absolute())
 }
 
 /// Creates an empty file whose writes are durable, like those to a log segment.
@@ -112,6 +128,14 @@ mod tests {
     fn a_directory_in_memory_is_refused_by_name() {
         let error = check_disk(Path::new("/dev/shm")).expect_err("tmpfs");
         assert!(error.to_string().contains("tmpfs"), "{error}");
+    }
+
+    #[test]
+    fn the_upper_layer_of_an_overlay_counts_unless_a_volume_is_mounted_on_it() {
+        let mounts = "21 1 0:9 / / rw - overlay overlay rw,lowerdir=/l,upperdir=/run/u,workdir=/run/w\n\
+                      22 21 8:1 / /data rw - ext4 /dev/sda1 rw";
+        assert_eq!(upper_layer(mounts, Path::new("/database")), Some(Path::new("/run/u")));
+        assert_eq!(upper_layer(mounts, Path::new("/data/n1")), None);
     }
 
     /// Since Linux 6.6 tmpfs ignores `O_DIRECT`, and before that it refuses it.

@@ -86,7 +86,7 @@ pub enum PreflightError {
     },
     /// A write like those of the log has failed.
     #[error(
-        "cannot write a file in `{}` ({source}): run as the directory's owner, or choose another \
+        "cannot write a file in `{}` ({source}): make it writable for this user, or choose another \
          with --data-dir", path.display()
     )]
     NoDirectIo {

@@ -34,6 +34,8 @@ pub(crate) struct Epoll {
     /// The descriptor of each tag that is watched, and the events that are still awaited.
     watches: Map<u64, (RawFd, EventFlags)>,
     threads: TransferThreads,
+    /// The log has said that the kernel refuses watches.
+    has_warned: bool,
     /// Empty between waits.
     events: Vec<Event>,
     pub(super) completions: Vec<Completion>,
@@ -50,6 +52,7 @@ impl Epoll {
             descriptor,
             watches: Map::default(),
             threads: TransferThreads::start(&bell)?,
+            has_warned: false,
             events: Vec::with_capacity(EVENTS_MAX),
             completions: Vec::new(),
         })
@@ -130,7 +133,10 @@ impl Epoll {
             modified => modified,
         };
         // The kernel lacks memory or watches. The owner then tries its socket and watches it again, which loses nothing.
-        if registered.is_err() {
+        if let Err(error) = registered {
+            if !std::mem::replace(&mut self.has_warned, true) {
+                tracing::warn!(%error, "a socket cannot be watched, so the core spins: raise fs.epoll.max_user_watches");
+            }
             self.complete(tag, awaited);
         }
     }

@@ -18,7 +18,12 @@ impl Folder {
     /// # Errors
     /// If it cannot be made.
     pub(crate) fn given(path: &Path) -> io::Result<Self> {
-        std::fs::create_dir_all(path)?;
+        std::fs::create_dir_all(path).map_err(|error| {
+            io::Error::other(format!(
+                "cannot create {} ({error}): choose another --dir",
+                path.display()
+            ))
+        })?;
         Ok(Self { path: path.canonicalize()?, temporary: None })
     }
 

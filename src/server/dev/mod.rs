@@ -49,7 +49,7 @@ pub(crate) fn run(matches: &ArgMatches) -> Result<ExitCode, Failure> {
     let mut nodes = Vec::new();
     let done = run_in(&folder, options, &mut nodes, &mut interrupt);
     node::stop(&mut nodes, &mut interrupt);
-    if !folder.is_temporary() {
+    if !folder.is_temporary() && done.is_ok() {
         eprintln!(
             "The data is kept in {0}; restart the cluster with `sunstar dev --dir {0}`.",
             folder.path().display()

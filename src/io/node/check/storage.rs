@@ -14,6 +14,8 @@ use crate::node::file_system::{PAGE_CACHE_ADVICE, WritePath, check_disk};
 const SPARE_SEGMENTS: u64 = 2;
 /// A slower 99th percentile of durable writes draws a warning.
 const P99_ADVISED: Micros = Micros::from_millis(10);
+/// The quickest disks take longer than this for a durable write.
+const P50_PLAUSIBLE: Micros = Micros(6);
 /// Durable writes that should fit into an election timeout. An election takes several in a row.
 const WRITES_PER_ELECTION: u64 = 10;
 
@@ -24,9 +26,13 @@ pub(super) fn findings(
     // A start would create the rest of the path on this file system.
     let directory = config.data_dir.ancestors().find(|path| path.exists());
     let directory = directory.unwrap_or(&config.data_dir);
-    let file_system = match file_system(directory) {
+    let write_path = file_system(directory);
+    let is_direct = write_path == Ok(WritePath::Direct);
+    let file_system = match write_path {
         Ok(WritePath::Direct) => Finding::ok("file_system", "supports O_DIRECT"),
-        Ok(WritePath::Unknown) => Finding::ok("file_system", "too full to be tried"),
+        Ok(WritePath::Unknown) => {
+            Finding::ok("file_system", "too full to be tried").warn_if(true, "Free some space")
+        }
         Ok(WritePath::PageCache) => {
             Finding::ok("file_system", "has no direct I/O").warn_if(true, PAGE_CACHE_ADVICE)
         }
@@ -40,7 +46,7 @@ pub(super) fn findings(
             Err(error) => Finding::failed("disk_space", error),
         },
         match &profile {
-            Ok(profile) => speed(profile, config.election_timeout),
+            Ok(profile) => speed(profile, is_direct, config.election_timeout),
             Err(error) => {
                 Finding::failed("disk_speed", format!("{error}: free space, or use another disk"))
             }
@@ -52,7 +58,7 @@ pub(super) fn findings(
 fn file_system(directory: &Path) -> Result<WritePath, String> {
     tempfile::tempfile_in(directory).map_err(|error| {
         format!(
-            "cannot create a file in `{}` ({}): run as the node's user, or choose another --data-dir",
+            "cannot create a file in `{}` ({}): make it writable for this user, or choose another --data-dir",
             directory.display(),
             error.kind()
         )
@@ -74,7 +80,7 @@ fn space(config: &NodeConfig, free: u64) -> Finding {
     Finding::ok("disk_space", found).warn_if(free < advised, &advice)
 }
 
-fn speed(profile: &DiskProfile, election_timeout: Micros) -> Finding {
+fn speed(profile: &DiskProfile, is_direct: bool, election_timeout: Micros) -> Finding {
     let [one, .., most] = profile.durable_writes;
     let found = format!(
         "{} durable writes/s (p50 {} µs, p99 {} µs), {}/s with {} in flight; {} in flight advised",
@@ -83,11 +89,15 @@ fn speed(profile: &DiskProfile, election_timeout: Micros) -> Finding {
         one.p99_us,
         most.per_second,
         most.in_flight,
-        profile.writes_in_flight(),
+        if is_direct { profile.writes_in_flight() } else { 1 },
     );
     let advised_us = one.p99_us * WRITES_PER_ELECTION;
     let timeout_ms = advised_us.div_ceil(1_000);
     Finding::ok("disk_speed", found)
+        .warn_if(
+            one.p50_us < P50_PLAUSIBLE.0,
+            "No disk is that fast: the file system probably ignores syncs, or lies in memory",
+        )
         .warn_if(one.p99_us > P99_ADVISED.0, "Every write waits for the disk: use a dedicated SSD")
         .warn_if(
             advised_us > election_timeout.0,
@@ -104,10 +114,11 @@ mod tests {
     #[test]
     fn a_slow_disk_draws_a_warning_and_a_very_slow_one_a_longer_timeout() {
         let with = |p99_us| {
-            let sample = Sample { in_flight: 1, per_second: 9, p50_us: 1, p99_us };
-            speed(&DiskProfile { durable_writes: [sample; 3] }, Micros::from_secs(1))
+            let sample = Sample { in_flight: 1, per_second: 9, p50_us: p99_us, p99_us };
+            speed(&DiskProfile { durable_writes: [sample; 3] }, true, Micros::from_secs(1))
         };
         assert_eq!((with(900).grade, with(20_000).grade), (Grade::Ok, Grade::Warn));
+        assert!(with(2).message.contains("ignores syncs"));
         assert!(!with(20_000).message.contains("--election-timeout-ms"));
         assert!(with(250_000).message.contains("--election-timeout-ms 2500 "));
     }
