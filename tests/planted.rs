@@ -193,12 +193,12 @@ impl Suite<'_> {
 fn suites() -> ([Suite<'static>; 7], Suite<'static>, Suite<'static>) {
     let inner: [(_, &[_]); 7] = [
         ("sunstar_merge", &[]),
-        ("sunstar_client", &[]),
+        ("client_units", &[]),
         ("sunstar_txn", &[]),
         ("sunstar_store", &[]),
         ("sunstar_kv", &["--skip", "tests::states::"]),
         ("sunstar_wal", &[]),
-        ("sunstar_reactor", &["movement::"]),
+        ("reactor_units", &["movement::"]),
     ];
     let mut cargo = Command::new(env!("CARGO"));
     // Cargo sets these for this test. `ring` watches them, and would be built again with all that uses it.
@@ -208,7 +208,15 @@ fn suites() -> ([Suite<'static>; 7], Suite<'static>, Suite<'static>) {
         cargo.env_remove(name);
     }
     let output = cargo
-        .args(["test", "--no-run", "--lib", "--test", "reactor", "--message-format", "json"])
+        .args([
+            "test",
+            "--no-run",
+            "--lib",
+            "--test=reactor",
+            "--test=*_units",
+            "--message-format",
+            "json",
+        ])
         .stderr(Stdio::inherit())
         .output()
         .expect("cargo runs");

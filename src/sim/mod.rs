@@ -68,7 +68,7 @@ mod world;
 
 pub use costs::{NodeCosts, Traffic, costs};
 pub use faults::{Fault, Tally};
-pub use run::{Seen, Watch, crosses_groups, run};
+pub use run::{Seen, Watch, crosses_groups, has_gateways, run};
 pub use shape::Shape;
 pub use shrink::{Smallest, shrink};
 pub use siege::Siege;

@@ -256,3 +256,15 @@ fn the_server_is_built_without_what_only_tests_and_benchmarks_need() {
     let io = line_of("sunstar-io").unwrap();
     assert!(io.ends_with("[]"), "{io}");
 }
+
+/// A crate that is left out of both lists would lose its tests without a word.
+#[test]
+fn cargo_test_runs_the_unit_tests_of_every_crate_once() {
+    let read = |path| std::fs::read_to_string(repository().join(path)).unwrap();
+    let (workspace, units) = (read("Cargo.toml"), read("tests/units/Cargo.toml"));
+    let list = |start| workspace.split_once(start).unwrap().1.split(']').next().unwrap().split('"');
+    for member in list("\nmembers = [").filter(|it| it.starts_with("src/")) {
+        let is_default = list("\ndefault-members = [").any(|it| it == member);
+        assert_ne!(is_default, units.contains(&format!("/{member}/mod.rs")), "{member}");
+    }
+}

@@ -6,6 +6,7 @@ use sunstar::reactor::{GroupOperation, GroupReason, PlacementOperation};
 use sunstar::wire::client::encode_map_request;
 use sunstar::wire::frame::scan_trusted;
 use sunstar::wire::map::{ClusterView, parse_map_reply};
+use sunstar_testbed::extent;
 
 use super::cluster::{Cluster, Faults, for_each_frame};
 use super::replacement::{let_in, replace_in};
@@ -91,7 +92,7 @@ fn a_group_is_born_with_a_founder_that_was_replaced_before() {
 /// Its disk is full, or slow: it cannot keep the map that names the group.
 #[test]
 fn a_group_is_born_without_a_founder_whose_disk_stands_still() {
-    for seed in 40..43 {
+    for seed in 40..extent(41, 43) {
         let mut cluster = started(3, seed);
         let asked = cluster.leader(META).expect("settled");
         // Who gives slots away has to know to whom.
@@ -152,7 +153,7 @@ fn a_group_is_born_without_a_founder_that_lost_its_disk_before_it_heard_of_it() 
 /// What of its beginning came to the disks or did not is found there; so is what it said.
 #[test]
 fn a_group_is_born_whenever_all_processes_die() {
-    for seed in 60..90 {
+    for seed in (60..90).step_by(extent(7, 1)) {
         let mut cluster = started(3, seed);
         cluster.faults = Faults { delay_max: 3, ..Faults::default() };
         cluster.governed(N2, &JOIN);

@@ -3,6 +3,7 @@
 use sunstar::base::{ConnectionId, GroupId, NodeId};
 use sunstar::reactor::{Input, PlacementOperation};
 use sunstar::wire::client::{OperationKind, Outcome};
+use sunstar_testbed::extent;
 
 use super::client::{Client, key_of, reply_of};
 use super::cluster::Cluster;
@@ -66,7 +67,7 @@ impl Writer {
 /// A drain moves leaders and members at once: a leader may be about to hand over when it leaves its group.
 #[test]
 fn nobody_waits_for_an_election_while_a_node_is_drained() {
-    for (seed, delay_max) in (900..916).flat_map(|seed| [(seed, 1), (seed, 6)]) {
+    for (seed, delay_max) in (900..extent(904, 916)).flat_map(|seed| [(seed, 1), (seed, 6)]) {
         let mut cluster = Cluster::new(4, GROUPS, SEGMENT_BYTES, seed);
         let groups = (1..=GROUPS).map(GroupId);
         cluster.run_until(2_000, |cluster| {

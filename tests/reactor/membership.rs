@@ -3,6 +3,7 @@
 use sunstar::base::{GroupId, NodeId};
 use sunstar::reactor::{GroupOperation, GroupReason};
 use sunstar::wire::client::OperationKind;
+use sunstar_testbed::extent;
 
 use super::client::{Client, key_of};
 use super::cluster::{Cluster, Faults};
@@ -195,7 +196,7 @@ fn refusals_say_why() {
 
 #[test]
 fn members_change_under_faults_and_nothing_is_lost() {
-    for seed in 100..112 {
+    for seed in 100..extent(103, 112) {
         let mut cluster = six_nodes(seed);
         cluster.live_segments_max = 3;
         let mut random = fastrand::Rng::with_seed(seed);

@@ -6,6 +6,7 @@ use sunstar::reactor::{
     CoreMessage, GroupOperation, GroupStatus, Input, PlacementOperation, Whereabouts,
 };
 use sunstar::wire::client::{Answer, OperationKind, Outcome, Status};
+use sunstar_testbed::extent;
 
 use super::birth::map_told;
 use super::client::Client;
@@ -271,7 +272,7 @@ fn a_node_that_was_away_for_long_gets_the_state_and_goes_on_with_all_lanes() {
 /// Who stays may have all of the group's own log, and lack what another lane's leader has in its state only.
 #[test]
 fn nobody_leaves_before_those_who_stay_have_the_state() {
-    for seed in 20..24 {
+    for seed in 20..extent(21, 24) {
         let mut cluster = started(1 << 20, seed);
         let mut client = Client::open(&mut cluster, 1, G2);
         let (key, big) = (key(&cluster, "k"), key(&cluster, "big"));
@@ -354,7 +355,7 @@ fn a_group_at_rest_costs_nothing() {
 /// Everything fails again and again; what was acknowledged is there once.
 #[test]
 fn storms() {
-    for seed in 30..36 {
+    for seed in 30..extent(32, 36) {
         let mut cluster = started(1 << 20, seed);
         let mut random = fastrand::Rng::with_seed(seed);
         let mut client = Client::open(&mut cluster, 1, G2);

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use sunstar::base::{ConnectionId, GroupId, NodeId, Slot};
 use sunstar::reactor::{Input, PlacementOperation};
+use sunstar_testbed::extent;
 
 use super::front_door::Door;
 
@@ -231,6 +232,7 @@ fn keep_copies_through_a_storm(seed: u64) -> usize {
 
 #[test]
 fn no_copy_stays_old_whatever_happens() {
-    let copies: usize = (0..30).map(keep_copies_through_a_storm).sum();
-    assert!(copies > 500, "there was something to compare: {copies}");
+    let (seeds, copies_min) = extent((6, 100), (30, 500));
+    let copies: usize = (0..seeds).map(keep_copies_through_a_storm).sum();
+    assert!(copies > copies_min, "there was something to compare: {copies}");
 }

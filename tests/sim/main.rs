@@ -2,6 +2,7 @@
 
 mod large;
 mod lives;
+mod runs;
 mod spreading;
 mod supervision;
 
@@ -12,6 +13,7 @@ use sunstar::client::core::{Action, Core};
 use sunstar::client::{Command, Options, Outcome};
 use sunstar::raft::Lease;
 use sunstar::sim::{Fault, Happened, Shape, World};
+use sunstar_testbed::extent;
 
 /// A world with one client in it that does one thing after the other.
 struct Trial {
@@ -256,7 +258,7 @@ fn storm(seed: u64, only: &[Fault]) -> (sunstar::sim::Tally, u64) {
 /// `SUNSTAR_SIM_SEEDS=A..B` chooses others; with `SUNSTAR_SIM_TRACE` a seed that fails is told.
 #[test]
 fn storms_break_no_promise() {
-    let seeds = std::env::var("SUNSTAR_SIM_SEEDS").unwrap_or("1..17".to_owned());
+    let seeds = std::env::var("SUNSTAR_SIM_SEEDS").unwrap_or(extent("1..5", "1..17").to_owned());
     let (first, last) = seeds.split_once("..").expect("A..B");
     let mut total: BTreeMap<Fault, u64> = BTreeMap::new();
     for seed in first.parse().expect("a number")..last.parse().expect("a number") {

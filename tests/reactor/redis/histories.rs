@@ -17,6 +17,7 @@ use fastrand::Rng;
 use sunstar::base::{GroupId, NodeId, Term};
 use sunstar::placement::ShardMap;
 use sunstar::reactor::{GroupOperation, Input};
+use sunstar_testbed::extent;
 
 use self::recorder::Recorder;
 use self::search::Served;
@@ -121,7 +122,7 @@ fn run_each(groups: u32, seeds: Range<u64>, draw: impl Fn(Rng) -> Workload) {
         let mut door = door(groups, seed);
         let mut random = Rng::with_seed(seed ^ u64::from(groups) << 56);
         let before = placement(&door);
-        for number in 0..HISTORIES_PER_SEED {
+        for number in 0..HISTORIES_PER_SEED / extent(4, 1) {
             let mut workload = draw(random.fork());
             if let Err(report) = history(&mut door, &mut workload, change, &mut random) {
                 let place = |key: &&str| format!("{key} in {}", owner(&door, key));

@@ -73,8 +73,7 @@ const RELEASES: [(&str, &str); 5] =
     [("8973341", "1"), ("d15a47d", "3"), ("9cf6eb69", "4"), ("9525027c", "5"), ("3b1ab80c", "6")];
 
 fn shipped(context: &Context) -> Result<()> {
-    // Many of them only wait for the server's timers.
-    let command = cmd!(context.shell, "cargo test --test cluster --test cases -- --test-threads 4");
+    let command = cmd!(context.shell, "cargo test --test cluster --test cases");
     Ok(command.env("SUNSTAR_TESTBED_PROGRAM", builds::server(context)?).run()?)
 }
 

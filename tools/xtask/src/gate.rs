@@ -22,11 +22,23 @@ pub(crate) const STEPS: &[Step] = &[
         builds::server(context).map(drop)
     })
     .in_background(),
-    Step::new("tests", "The README's `cargo test`", tests),
+    Step::new("tests", "The README's `cargo test`, with all fixed seeds and with io_uring", tests),
+    Step::new("epoll", "Some of those tests again, with io_uring refused", epoll),
     Step::new("seeds", "Fixed seeds of the simulator", seeds),
     Step::new("stored", "What the releases stored opens whole", stored),
     Step::new("offered", "What the releases offered is still there", offered),
     Step::new("dev", "The README's first command, on the server that ships", dev),
+];
+
+/// Parts of the names of tests: the Raft server's bundled parts, a node's start, some clusters, and `dev`.
+const ON_EPOLL: [&str; 7] = [
+    "io::",
+    "node::tests",
+    "kill::",
+    "parting::",
+    "garbage::",
+    "descriptors::",
+    "that_dev_suggests",
 ];
 
 /// The version that wrote the committed code.
@@ -55,9 +67,9 @@ fn dependencies(context: &Context) -> Result<()> {
 
 fn clippy(context: &Context) -> Result<()> {
     programs::component(context, "clippy", "clippy")?;
-    for selection in
-        [["--workspace", "--all-targets"], ["--package=sunstar", "--no-default-features"]]
-    {
+    // The package of unit tests has no source of its own.
+    let all = ["--workspace", "--all-targets", "--exclude=sunstar-test-units"];
+    for selection in [&all[..], &["--package=sunstar", "--no-default-features"]] {
         let cargo = builds::cargo_for_lints(context);
         cargo.arg("clippy").args(selection).args(["--", "-D", "warnings"]).run()?;
     }
@@ -65,7 +77,14 @@ fn clippy(context: &Context) -> Result<()> {
 }
 
 fn tests(context: &Context) -> Result<()> {
-    Ok(cmd!(context.shell, "cargo test").run()?)
+    Ok(cmd!(context.shell, "cargo test").env("SUNSTAR_TESTBED_DEMAND_IO_URING", "1").run()?)
+}
+
+fn epoll(context: &Context) -> Result<()> {
+    let testbed = builds::tool(context, "sunstar-testbed")?;
+    // Selecting packages instead would change features, and build everything again.
+    let command = cmd!(context.shell, "{testbed} without-io-uring cargo test --tests --quiet");
+    Ok(command.arg("--").args(ON_EPOLL).run()?)
 }
 
 /// `cargo test` has run the storms below 17.

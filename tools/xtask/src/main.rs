@@ -106,6 +106,7 @@ fn perform(arguments: &ArgMatches) -> Result<()> {
     let shell = Shell::new()?;
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2);
     shell.change_dir(root.context("the project's root")?);
+    shell.set_var("SUNSTAR_TESTBED_WHOLE", "1");
     let context = |budget| Context::new(shell.clone(), budget);
     match arguments.subcommand() {
         Some(("gate", _)) => runner::run(&context(Budget::NONE), gate::STEPS, OnFailure::Stop),

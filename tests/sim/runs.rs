@@ -1,0 +1,84 @@
+//! Whole runs, as `sunstar-sim` makes them.
+
+use std::collections::BTreeMap;
+
+use sunstar::sim::{Limits, Report, Watch, has_gateways, run};
+use sunstar_testbed::extent;
+
+fn run_once(seed: u64) -> Report {
+    run(seed, &Limits::default(), &mut Watch { lines: false, see: &mut |_| {} })
+}
+
+#[test]
+fn runs_pass_and_are_the_same_each_time() {
+    for seed in 0..extent(1, 3) {
+        let report = run_once(seed);
+        assert_eq!(report.failure, None, "seed {seed}");
+        assert!(report.commands.applied > 50, "seed {seed}: {:?}", report.commands);
+        assert_eq!(run_once(seed), report, "seed {seed}");
+    }
+}
+
+#[test]
+fn redis_clients_meet_all_that_is_checked() {
+    let mut missing = vec![
+        "aborted",
+        "committed",
+        "function",
+        "invalidation",
+        "moved",
+        "repeated",
+        "reply limit",
+        "script",
+        "trial ran",
+        "long string written",
+        "woken",
+    ];
+    let found = (0..30).filter(|&seed| has_gateways(seed)).any(|seed| {
+        let report = run_once(seed);
+        assert_eq!(report.failure, None, "seed {seed}");
+        missing.retain(|&event| !report.redis.contains_key(event));
+        missing.is_empty()
+    });
+    assert!(found, "{missing:?}");
+}
+
+#[test]
+fn service_goes_on_while_a_fault_lasts() {
+    use sunstar::sim::Siege::{Clocks, Disk, Laggard, Link, Loss, Memory, Quorum, Sessions};
+    let kinds = [
+        (Link, "bridge"),
+        (Memory, "crash"),
+        (Disk, "disk-full"),
+        (Laggard, "partition"),
+        (Clocks, "clock-set"),
+        (Sessions, "sessions-full"),
+        (Quorum, "quorum-lost"),
+        (Loss, "group-lost"),
+    ];
+    for (kind, fault) in kinds.into_iter().step_by(extent(6, 1)) {
+        let limits = Limits { siege: Some(kind), ..Limits::default() };
+        let report = run(1, &limits, &mut Watch { lines: false, see: &mut |_| {} });
+        assert_eq!(report.failure, None, "{kind:?}");
+        assert!(report.faults.contains_key(fault) && report.slots_moved > 10, "{report:?}");
+        assert!(kind != Laggard || report.map_changes > 200, "{report:?}");
+    }
+}
+
+#[test]
+fn the_shard_map_changes_under_faults_and_every_slot_gets_where_it_belongs() {
+    let limits = Limits { map_changes: Some(40), ..Limits::default() };
+    let mut happened = BTreeMap::new();
+    let seeds = extent(1, 3);
+    for seed in 0..seeds {
+        let report = run(seed, &limits, &mut Watch { lines: false, see: &mut |_| {} });
+        assert_eq!(report.failure, None, "seed {seed}");
+        assert!(report.map_changes >= 40 && report.slots_moved > 1_000, "{report:?}");
+        for (fault, count) in report.faults {
+            *happened.entry(fault).or_insert(0) += count;
+        }
+    }
+    for fault in ["move", "join", "leave", "add-node", "drain", "crash", "partition", "transfer"] {
+        assert!(happened.get(fault).is_some_and(|&count| count >= seeds), "{fault}: {happened:?}");
+    }
+}
