@@ -14,6 +14,7 @@ use super::security::Security;
 
 /// What a node is started with. Command line and files are the `server` module's concern.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent settings")]
 pub struct NodeConfig {
     /// This node.
     pub node: NodeId,
