@@ -113,7 +113,10 @@ fn native_clients_are_answered_before_a_node_ends() {
     };
     let counts = work_during(CLIENTS, append, |progress| restart_all(&mut cluster, progress));
     for ((group, key), count) in keys.iter().zip(&counts) {
-        let found = RawConnection::greet(addresses[0], *group).0.read(1, *group, key).value;
+        let found = wait_for("a read that no handover refuses", || {
+            let reply = RawConnection::greet(addresses[0], *group).0.read(1, *group, key);
+            (reply.outcome == Outcome::Ok).then_some(reply.value)
+        });
         assert_eq!(found.len() as u64, count.answered, "carried out, answered: {counts:?}");
     }
 }

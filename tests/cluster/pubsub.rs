@@ -44,6 +44,7 @@ fn messages_reach_all_subscribers_once_and_in_order() {
     cluster.node(2).kill();
     subscribers.truncate(6);
     broadcast(doors[0], &mut subscribers);
+    wait_until("the shard master has a leader", || cluster.node(0).ctl().json(&["epochs"]).0 == 0);
     assert_eq!(admin.ask("CONFIG SET notify-keyspace-events Ex"), "+OK");
 
     cluster.node(2).start();

@@ -12,8 +12,8 @@ use rustix::process::{Resource, getrlimit};
 
 use crate::reservation::{is_test_thread, reserve};
 
-/// The nodes of tests mostly wait for timers.
-const NODES_PER_CPU: u64 = 8;
+/// The nodes of tests mostly wait for timers. With twice as many, a busy machine upsets their elections.
+const NODES_PER_CPU: u64 = 4;
 const MEMORY_PER_NODE: u64 = 512 << 20;
 /// The descriptors that a test holds for a node: its watchdog's pipe, connections and proxies.
 const DESCRIPTORS_PER_NODE: u64 = 64;

@@ -247,7 +247,7 @@ fn a_restore_fails_for_keys_that_were_evicted_but_not_for_those_that_have_expire
     assert_eq!(redis.ask("DBSIZE"), ":300");
 }
 
-/// The marker's own slot is loaded between the two moments, which puts the marker back.
+/// Loading the marker's own slot puts the marker back, which must not hide an earlier flush.
 #[test]
 fn a_restore_fails_and_stays_marked_if_a_client_flushes_early_or_late() {
     let (source, mut target) = (testbed().start(ONE), testbed().prepare(ONE));
