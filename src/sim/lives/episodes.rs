@@ -157,8 +157,7 @@ impl Story<'_, '_> {
         self.wait(QUIET)?;
         self.world.node_mut(node.host).remount(copy);
         self.restart(node);
-        let known = self.process(node).expect("it was a member then").peering().nodes();
-        if !self.members(cluster).iter().any(|it| known.contains_key(&it.name)) {
+        if !self.members(cluster).into_iter().any(|other| self.recognizes(node, other)) {
             // The node says that its directory must be emptied.
             self.note(cluster, "outdated");
             self.wait(QUIET)?;
@@ -170,6 +169,14 @@ impl Story<'_, '_> {
             self.restart(node);
         }
         Ok(())
+    }
+
+    /// Whether `node` has `other` in its map, and remembers no earlier disk of it. Only then does it take a newer map from it.
+    fn recognizes(&self, node: Instance, other: Instance) -> bool {
+        let peering = self.process(node).expect("it was a member then").peering();
+        let disk = self.process(other).expect("all run").incarnation;
+        peering.nodes().contains_key(&other.name)
+            && peering.incarnations().known(other.name).is_none_or(|it| it.incarnation == disk)
     }
 
     /// One member misses writes, and another loses them with its log's tail. These two start first.
