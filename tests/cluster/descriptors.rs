@@ -1,17 +1,45 @@
 //! A node whose ports get more connections than it has descriptors.
 
+use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use sunstar_testbed::resp::Connection;
-use sunstar_testbed::{Shape, wait_until};
+use sunstar_testbed::{Node, Shape, wait_until};
 
 use crate::resp::start;
+use crate::support::testbed;
 
 const LIMIT: u64 = 160;
 
 fn write_to_all_groups(client: &mut Connection) {
     for key in 0..30 {
         assert_eq!(client.ask(&format!("SET {key} x")), "+OK");
+    }
+}
+
+/// What each of a node's descriptors refers to.
+fn descriptors(node: &Node) -> Vec<String> {
+    let entries = std::fs::read_dir(format!("/proc/{}/fd", node.process().pid())).expect("it runs");
+    let targets =
+        entries.map(|entry| entry.expect("it runs").path().read_link().unwrap_or_default());
+    targets.map(|target| target.display().to_string()).collect()
+}
+
+#[test]
+fn a_connection_to_the_admin_port_takes_no_descriptor_but_its_socket() {
+    const CONNECTIONS: usize = 40;
+    for backend in ["--io-backend=auto", "--io-backend=epoll"] {
+        let cluster = testbed().start_with(Shape { nodes: 1, smp: 1 }, &[backend]);
+        let node = &cluster.all()[0];
+        let _served = [(); CONNECTIONS].map(|()| {
+            let mut stream = TcpStream::connect(node.config().admin).unwrap();
+            stream.write_all(b"GET /livez HTTP/1.1\r\n\r\n").unwrap();
+            stream.read_exact(&mut [0]).unwrap();
+            stream
+        });
+        let mut others = descriptors(node);
+        others.retain(|target| !target.starts_with("socket:"));
+        assert!(others.len() < CONNECTIONS, "{backend}: {others:?}");
     }
 }
 
@@ -35,7 +63,7 @@ fn a_node_that_refuses_clients_still_forwards_and_keeps_descriptors_for_its_file
     let silent: Vec<_> =
         [config.peer, config.client, config.admin].into_iter().flat_map(flood).collect();
     write_to_all_groups(&mut clients[0]);
-    let open = std::fs::read_dir(format!("/proc/{}/fd", node.process().pid())).unwrap().count();
+    let open = descriptors(node).len();
     assert!(open as u64 <= LIMIT - 16, "{open} descriptors are open");
 
     drop((silent, clients));

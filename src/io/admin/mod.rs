@@ -18,6 +18,7 @@ mod joiners;
 mod monitoring;
 mod pages;
 pub mod parsers;
+mod polling;
 mod query;
 pub mod readmission;
 mod reload;

@@ -1,17 +1,16 @@
 //! Runs the administration port's connections, as tasks of one glommio executor per node.
 //!
-//! glommio needs `io_uring` and 512 KiB of lockable memory. Without them each connection gets a plain thread instead.
+//! glommio needs `io_uring` and 512 KiB of lockable memory. Without them a [`Poller`] runs the same tasks.
 
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::error::Error as _;
 use std::future::poll_fn;
-use std::io::{self, Read, Write};
+use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::{FromRawFd, IntoRawFd};
-use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::Poll;
 use std::time::Duration;
 
 use futures_lite::{AsyncRead, AsyncWrite};
@@ -20,7 +19,6 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, StatusCode};
-use rustix::event::{PollFd, PollFlags, poll};
 use sunstar_base::{ClusterId, Micros};
 use sunstar_metrics::Host;
 use sunstar_tls::NodeTls;
@@ -30,10 +28,11 @@ use super::call::WithUsage;
 use super::http::text;
 use super::identity;
 use super::pages::Names;
+use super::polling::Poller;
 use super::query::{Inbox, Query};
 use super::routes::Target;
-use super::threads::{self, PolledWaker};
-use super::timeout::within;
+use super::threads;
+use super::timeout::{POLL_INTERVAL, within};
 use super::transport::Transport;
 
 /// The name by which log filters know this file's events.
@@ -47,8 +46,6 @@ const CONNECTIONS_MAX: usize = 64;
 const HANDSHAKE_TIME: Micros = Micros::from_secs(5);
 /// How long a connection may live.
 const CONNECTION_TIME: Micros = Micros::from_secs(30);
-/// How often an open connection looks at its time limits.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The executor's time slice: never over. If a slice ends before the first task has run, the executor parks for ever
 /// although tasks are runnable. No task here runs for long.
 const TIME_SLICE: Duration = Duration::from_hours(24 * 365);
@@ -77,7 +74,7 @@ impl Server {
     /// process's present use of CPU and memory.
     ///
     /// # Errors
-    /// If the system refuses a thread.
+    /// If the system refuses a thread or a descriptor.
     pub fn start(
         cluster: ClusterId,
         inbox: Inbox,
@@ -85,8 +82,12 @@ impl Server {
         allows_io_uring: bool,
     ) -> io::Result<Self> {
         let (connections, arrivals) = flume::unbounded();
+        let poller = Poller::new()?;
         threads::spawn("admin", move || {
-            if allows_io_uring { run_tasks(&arrivals) } else { run_threads(&arrivals) }
+            if allows_io_uring {
+                run_on_glommio(&arrivals);
+            }
+            poller.run(&arrivals, |stream, visit| Box::pin(converse(stream, visit)));
         })?;
         Ok(Self { cluster, connections, inbox: Arc::new(inbox), with_usage })
     }
@@ -111,7 +112,8 @@ impl Server {
     }
 }
 
-fn run_tasks(arrivals: &flume::Receiver<(TcpStream, Visit)>) {
+/// Serves the arrivals until there are no more. Returns at once if the executor cannot start.
+fn run_on_glommio(arrivals: &flume::Receiver<(TcpStream, Visit)>) {
     let builder =
         LocalExecutorBuilder::new(Placement::Unbound).preempt_timer(TIME_SLICE).io_memory(0);
     match builder.make() {
@@ -121,16 +123,7 @@ fn run_tasks(arrivals: &flume::Receiver<(TcpStream, Visit)>) {
             }
         }),
         Err(error) => {
-            tracing::info!(target: LOG_TARGET, %error, "the administration port uses a thread per connection");
-            run_threads(arrivals);
-        }
-    }
-}
-
-fn run_threads(arrivals: &flume::Receiver<(TcpStream, Visit)>) {
-    for (stream, visit) in arrivals {
-        if let Err(error) = as_thread(stream, visit) {
-            tracing::warn!(target: LOG_TARGET, %error, "administration connection not accepted");
+            tracing::info!(target: LOG_TARGET, %error, "the administration port runs without glommio");
         }
     }
 }
@@ -148,24 +141,6 @@ async fn as_task(stream: TcpStream, visit: Visit) {
         }
     });
     converse(stream, visit).await;
-}
-
-fn as_thread(stream: TcpStream, visit: Visit) -> io::Result<()> {
-    stream.set_nonblocking(true)?;
-    let readiness = PolledWaker::new()?;
-    let serve = move || {
-        let (waker, awaited) = (Waker::from(readiness.clone()), Cell::new(PollFlags::empty()));
-        let mut conversation = pin!(converse(Polled { stream: &stream, awaited: &awaited }, visit));
-        while conversation.as_mut().poll(&mut Context::from_waker(&waker)).is_pending() {
-            let awaited = awaited.replace(PollFlags::empty());
-            let mut watched = vec![PollFd::new(&*readiness, PollFlags::IN)];
-            watched.extend((!awaited.is_empty()).then(|| PollFd::new(&stream, awaited)));
-            // Waking too early does no harm.
-            let _ = poll(&mut watched, POLL_INTERVAL.try_into().ok().as_ref());
-            readiness.reset();
-        }
-    };
-    threads::spawn("admin", serve)
 }
 
 async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Visit) {
@@ -222,78 +197,24 @@ fn is_hang_up(error: &hyper::Error, has_asked: bool) -> bool {
         || cause.is_some_and(|it| matches!(it.kind(), BrokenPipe | ConnectionReset | NotConnected))
 }
 
-/// A non-blocking socket that notes what its thread has to wait for.
-struct Polled<'a> {
-    stream: &'a TcpStream,
-    awaited: &'a Cell<PollFlags>,
-}
-
-impl Polled<'_> {
-    fn attempt(
-        &self,
-        event: PollFlags,
-        call: impl FnOnce(&TcpStream) -> io::Result<usize>,
-    ) -> Poll<io::Result<usize>> {
-        match call(self.stream) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                self.awaited.update(|awaited| awaited | event);
-                Poll::Pending
-            }
-            result => Poll::Ready(result),
-        }
-    }
-}
-
-impl AsyncRead for Polled<'_> {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        _: &mut Context<'_>,
-        room: &mut [u8],
-    ) -> Poll<io::Result<usize>> {
-        self.attempt(PollFlags::IN, |mut stream| stream.read(room))
-    }
-}
-
-impl AsyncWrite for Polled<'_> {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        _: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        self.attempt(PollFlags::OUT, |mut stream| stream.write(bytes))
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn poll_close(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::io::{Read, Write};
     use std::net::TcpListener;
 
     use super::*;
 
     #[test]
-    fn a_connection_is_served_without_the_executor() {
+    fn without_glommio_a_connection_is_served_beside_a_silent_one() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (sender, queries) = flume::unbounded();
         let inbox = Inbox::new(move |query| _ = sender.send(query));
-        let visit = Visit {
-            cluster: ClusterId(7),
-            address: client.local_addr().unwrap(),
-            tls: None,
-            accepts_plain: true,
-            names: Names::new([].into_iter()),
-            inbox: Arc::new(inbox),
-            with_usage: |host| host,
-        };
-        as_thread(listener.accept().unwrap().0, visit).unwrap();
+        let server = Server::start(ClusterId(7), inbox, |host| host, false).unwrap();
+        let [_silent, mut client] = [(); 2].map(|()| {
+            let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            server.serve(listener.accept().unwrap().0, Names::new([].into_iter()), None, true);
+            client
+        });
         client
             .write_all(b"GET /livez HTTP/1.1\r\n\r\nGET /map HTTP/1.1\r\nconnection: close\r\n\r\n")
             .unwrap();

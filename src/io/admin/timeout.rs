@@ -7,7 +7,10 @@ use std::time::{Duration, Instant};
 use futures_lite::FutureExt;
 use sunstar_base::Micros;
 
-/// The output of `awaited`, or nothing once `span` has passed. No timer is set, because `server` polls every connection at
+/// How often an open connection looks at its time limits.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The output of `awaited`, or nothing once `span` has passed. No timer is set, because every connection is polled at
 /// intervals.
 #[expect(clippy::disallowed_methods, reason = "the port's timeouts are no part of a protocol")]
 pub(super) async fn within<T>(span: Micros, awaited: impl Future<Output = T>) -> Option<T> {
