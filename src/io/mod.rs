@@ -35,7 +35,7 @@ pub use data_dir::{
 };
 pub use disk::{read_end_mark, segment_of, snapshot_of};
 pub use exporting::Exporter;
-pub use node::{DiskProfile, Finding, Grade, check_machine};
+pub use node::{DiskProfile, Finding, Grade, check_machine, memory_file_system};
 pub use node::{
     OfflineNode, PreflightError, RecoverQuorumError, RunError, on_hangup, preflight,
     reset_default_user, run, run_skipping,

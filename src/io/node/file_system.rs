@@ -8,7 +8,7 @@ use rustix::io::{Errno, ReadWriteFlags, preadv2};
 use sunstar_wal::BLOCK;
 
 use super::preflight::PreflightError;
-use crate::data_dir::{DataDirError, overwrite_in_place};
+use crate::data_dir::overwrite_in_place;
 use crate::system::{BlockMemory, direct_io, is_disk_full};
 
 /// The way that the log's writes take to the disk.
@@ -21,18 +21,25 @@ pub(super) enum WritePath {
     Unknown,
 }
 
+impl WritePath {
+    /// How many writes of a log may be in flight, on a disk that would take `saturating` direct ones.
+    pub(super) fn writes_in_flight(self, saturating: impl FnOnce() -> usize) -> usize {
+        match self {
+            Self::Direct => saturating(),
+            // The page cache reports a failed write once for each open file. Another write in flight could take that error,
+            // and the lost one would be acknowledged.
+            Self::PageCache | Self::Unknown => 1,
+        }
+    }
+}
+
 /// What operators are told of [`WritePath::PageCache`].
 pub(super) const PAGE_CACHE_ADVICE: &str = "The log is synced through the page cache, which is slower, and durable only \
     if a disk lies below this file system: prefer XFS, or ext4 without data=journal";
 
 /// Checks that `directory` does not lie in memory, and takes a durable write.
 pub(super) fn check_disk(directory: &Path) -> Result<WritePath, PreflightError> {
-    refuse_memory(directory)?;
-    // A container does not see the layers of its own overlay, so other errors say nothing.
-    let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    if let Some(upper) = directory.canonicalize().ok().and_then(|it| upper_layer(&mounts, &it))
-        && let Err(PreflightError::NotADisk { file_system, .. }) = refuse_memory(upper)
-    {
+    if let Some(file_system) = memory_file_system(directory) {
         return Err(PreflightError::NotADisk { path: directory.to_owned(), file_system });
     }
     let path = directory.join("direct-io-check.tmp");
@@ -51,20 +58,19 @@ pub(super) fn check_disk(directory: &Path) -> Result<WritePath, PreflightError> 
     }
 }
 
-fn refuse_memory(directory: &Path) -> Result<(), PreflightError> {
+/// The name of the file system that keeps the files of `directory` in memory, if one does. No node starts there.
+pub fn memory_file_system(directory: &Path) -> Option<&'static str> {
     const TMPFS: u64 = 0x0102_1994;
     const RAMFS: u64 = 0x8584_58f6;
-    let path = directory.to_path_buf();
-    let status = rustix::fs::statfs(directory).map_err(|error| DataDirError::Io {
-        action: "look at the file system of",
-        path: path.clone(),
-        source: error.into(),
-    })?;
-    match u64::try_from(status.f_type) {
-        Ok(TMPFS) => Err(PreflightError::NotADisk { path, file_system: "tmpfs" }),
-        Ok(RAMFS) => Err(PreflightError::NotADisk { path, file_system: "ramfs" }),
-        _ => Ok(()),
-    }
+    let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    let upper = directory.canonicalize().ok().and_then(|it| upper_layer(&mounts, &it));
+    // A container does not see the layers of its own overlay, so an error says nothing.
+    let statuses = [directory].into_iter().chain(upper).flat_map(rustix::fs::statfs);
+    statuses.flat_map(|status| u64::try_from(status.f_type)).find_map(|kind| match kind {
+        TMPFS => Some("tmpfs"),
+        RAMFS => Some("ramfs"),
+        _ => None,
+    })
 }
 
 /// Where the files of `directory` are really written, if it lies on an overlay. Source: `proc_pid_mountinfo(5)`.

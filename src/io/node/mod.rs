@@ -22,6 +22,7 @@ pub use self::check::{Finding, Grade, check_machine};
 use self::core_start::Start;
 pub use self::disk_profile::DiskProfile;
 pub use self::error::RunError;
+pub use self::file_system::memory_file_system;
 use self::file_system::{PAGE_CACHE_ADVICE, WritePath, check_disk};
 pub use self::lost_password::reset_default_user;
 pub use self::lost_quorum::{OfflineNode, RecoverQuorumError};
@@ -122,12 +123,8 @@ fn serve<F: FnOnce()>(
     announce(&node, &listeners);
     let finished = started(node.clone())?;
     early_signals.inspect(signal_hook::iterator::Handle::close);
-    let writes_in_flight = match write_path {
-        WritePath::Direct => disk_profile::log_writes_in_flight(&node.config.data_dir),
-        // The page cache reports a failed write once for each open file. Another write in flight could take that error,
-        // and the lost one would be acknowledged.
-        WritePath::PageCache | WritePath::Unknown => 1,
-    };
+    let writes_in_flight =
+        write_path.writes_in_flight(|| disk_profile::log_writes_in_flight(&node.config.data_dir));
     let mut cores = Vec::new();
     for (id, mesh) in (0..).map(CoreId).zip(meshes) {
         let start = Start {

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use sunstar_io::memory_file_system;
 use tempfile::TempDir;
 
 /// The folder that holds the nodes' configuration files, data and logs.
@@ -36,7 +37,8 @@ impl Folder {
         let places = [std::env::temp_dir(), ".".into(), "/var/tmp".into()];
         let create_in =
             |place| tempfile::Builder::new().prefix("sunstar-dev-").tempdir_in(place).ok();
-        let Some(made) = places.iter().filter(|place| !is_in_memory(place)).find_map(create_in)
+        let Some(made) =
+            places.iter().filter(|place| memory_file_system(place).is_none()).find_map(create_in)
         else {
             return Err(io::Error::other(format!(
                 "{}, the current directory and /var/tmp are in memory or not writable: name a directory \
@@ -62,13 +64,6 @@ impl Folder {
     }
 }
 
-/// Source: statfs(2), the types of tmpfs and ramfs.
-fn is_in_memory(path: &Path) -> bool {
-    const TMPFS: i128 = 0x0102_1994;
-    const RAMFS: i128 = 0x8584_58f6;
-    rustix::fs::statfs(path).is_ok_and(|found| [TMPFS, RAMFS].contains(&i128::from(found.f_type)))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -85,11 +80,5 @@ mod tests {
         let path = kept.path().to_owned();
         drop(kept);
         std::fs::remove_dir(&path).expect("still there");
-    }
-
-    #[test]
-    fn memory_file_systems_are_told_apart() {
-        assert!(is_in_memory(Path::new("/dev/shm")) || !Path::new("/dev/shm").exists());
-        assert!(!is_in_memory(Path::new("/proc")));
     }
 }

@@ -54,6 +54,8 @@ pub(crate) fn run(matches: &ArgMatches) -> Result<ExitCode, Failure> {
             "The data is kept in {0}; restart the cluster with `sunstar dev --dir {0}`.",
             folder.path().display()
         );
+    } else if !folder.is_temporary() && !nodes.is_empty() {
+        eprintln!("The nodes' files are kept in {}.", folder.path().display());
     }
     done
 }

@@ -26,17 +26,18 @@ pub(super) fn findings(
     // A start would create the rest of the path on this file system.
     let directory = config.data_dir.ancestors().find(|path| path.exists());
     let directory = directory.unwrap_or(&config.data_dir);
-    let write_path = file_system(directory);
-    let is_direct = write_path == Ok(WritePath::Direct);
+    let write_path = match file_system(directory) {
+        Ok(write_path) => write_path,
+        Err(error) => return (vec![Finding::failed("file_system", error)], None),
+    };
     let file_system = match write_path {
-        Ok(WritePath::Direct) => Finding::ok("file_system", "supports O_DIRECT"),
-        Ok(WritePath::Unknown) => {
+        WritePath::Direct => Finding::ok("file_system", "supports O_DIRECT"),
+        WritePath::Unknown => {
             Finding::ok("file_system", "too full to be tried").warn_if(true, "Free some space")
         }
-        Ok(WritePath::PageCache) => {
+        WritePath::PageCache => {
             Finding::ok("file_system", "has no direct I/O").warn_if(true, PAGE_CACHE_ADVICE)
         }
-        Err(error) => return (vec![Finding::failed("file_system", error)], None),
     };
     let profile = DiskProfile::measure(directory, duration);
     let findings = vec![
@@ -46,7 +47,7 @@ pub(super) fn findings(
             Err(error) => Finding::failed("disk_space", error),
         },
         match &profile {
-            Ok(profile) => speed(profile, is_direct, config.election_timeout),
+            Ok(profile) => speed(profile, write_path, config.election_timeout),
             Err(error) => {
                 Finding::failed("disk_speed", format!("{error}: free space, or use another disk"))
             }
@@ -80,7 +81,7 @@ fn space(config: &NodeConfig, free: u64) -> Finding {
     Finding::ok("disk_space", found).warn_if(free < advised, &advice)
 }
 
-fn speed(profile: &DiskProfile, is_direct: bool, election_timeout: Micros) -> Finding {
+fn speed(profile: &DiskProfile, write_path: WritePath, election_timeout: Micros) -> Finding {
     let [one, .., most] = profile.durable_writes;
     let found = format!(
         "{} durable writes/s (p50 {} µs, p99 {} µs), {}/s with {} in flight; {} in flight advised",
@@ -89,7 +90,7 @@ fn speed(profile: &DiskProfile, is_direct: bool, election_timeout: Micros) -> Fi
         one.p99_us,
         most.per_second,
         most.in_flight,
-        if is_direct { profile.writes_in_flight() } else { 1 },
+        write_path.writes_in_flight(|| profile.writes_in_flight()),
     );
     let advised_us = one.p99_us * WRITES_PER_ELECTION;
     let timeout_ms = advised_us.div_ceil(1_000);
@@ -115,7 +116,11 @@ mod tests {
     fn a_slow_disk_draws_a_warning_and_a_very_slow_one_a_longer_timeout() {
         let with = |p99_us| {
             let sample = Sample { in_flight: 1, per_second: 9, p50_us: p99_us, p99_us };
-            speed(&DiskProfile { durable_writes: [sample; 3] }, true, Micros::from_secs(1))
+            speed(
+                &DiskProfile { durable_writes: [sample; 3] },
+                WritePath::Direct,
+                Micros::from_secs(1),
+            )
         };
         assert_eq!((with(900).grade, with(20_000).grade), (Grade::Ok, Grade::Warn));
         assert!(with(2).message.contains("ignores syncs"));
