@@ -40,7 +40,7 @@ impl LogAppender {
     pub fn open(directory: &Path, segment_bytes: u64) -> io::Result<Self> {
         let (mut ring, bell) = (Ring::io_uring(256, Features::ALL)?, Bell::new()?);
         ring.watch(0, &bell, Interest::Readable);
-        let disk = Disk::open(directory, segment_bytes, &[], &bell)?;
+        let disk = Disk::open(directory, segment_bytes, true, &[], &bell)?;
         let log = Log::new(LogConfig { identity: Identity::default(), segment_bytes, seed: 1 });
         Ok(Self {
             ring,

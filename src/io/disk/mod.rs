@@ -47,6 +47,8 @@ const SPACE_PERIOD: Micros = Micros::from_secs(1);
 /// One core's files.
 pub(super) struct Disk {
     segment_bytes: u64,
+    /// New segments are filled with zeros, unless the log waits for them.
+    zeroes_segments: bool,
     /// Segments ready to be written.
     files: VecMap<SegmentId, Arc<File>>,
     /// Absent before `open_end_mark`, and if the disk had no room for the file.
@@ -68,6 +70,7 @@ impl Disk {
     pub(super) fn open(
         directory: &Path,
         segment_bytes: u64,
+        zeroes_segments: bool,
         segments: &[SegmentId],
         bell: &Arc<Bell>,
     ) -> io::Result<Self> {
@@ -77,6 +80,7 @@ impl Disk {
         let place = directory.to_owned();
         Ok(Self {
             segment_bytes,
+            zeroes_segments,
             files: segments.iter().map(open).collect::<io::Result<_>>()?,
             end_mark: None,
             queued: Vec::new(),
@@ -189,6 +193,9 @@ impl Disk {
     /// Begins to create a segment.
     pub(super) fn prepare(&mut self, segment: SegmentId) {
         self.creator.order(segment);
+        if !self.zeroes_segments {
+            self.hurry(segment);
+        }
     }
 
     /// Hurries the creation of a segment that the log waits for.

@@ -21,7 +21,7 @@ fn with_disk(test: impl FnOnce(&Path, Disk)) {
 }
 
 fn open(path: &Path, segments: &[SegmentId]) -> Disk {
-    Disk::open(path, SEGMENT_BYTES, segments, &Bell::new().unwrap()).unwrap()
+    Disk::open(path, SEGMENT_BYTES, true, segments, &Bell::new().unwrap()).unwrap()
 }
 
 fn next(disk: &mut Disk) -> Input<'static> {

@@ -70,6 +70,7 @@ impl Start {
         let mut disk = Disk::open(
             &self.directory,
             config.segment_bytes,
+            config.zeroes_segments,
             &found.segments,
             self.node.bell(core),
         )

@@ -193,9 +193,6 @@ impl Core {
         }
         for prepare in effects.prepare_segments.drain(..) {
             self.disk.prepare(prepare.segment);
-            if !self.node.config.zeroes_segments {
-                self.disk.hurry(prepare.segment);
-            }
         }
         if let Some(segment) = effects.hurried_segment.take() {
             self.disk.hurry(segment);
