@@ -1,4 +1,7 @@
 //! Founders that lose their disks: none founds a second cluster that serves.
+//!
+//! Who calls whom in time is left to the seeded models, `src/peering/bootstrap/tests/world.rs` and the simulator's lives.
+//! Only the first test here depends on a call within a founder's time of listening.
 
 use sunstar::client::Options;
 use sunstar::client::blocking::Client;
@@ -157,7 +160,7 @@ fn founders_that_are_all_wiped_form_no_group_again() {
     let mut cluster = grown(2, 3, &[]);
     for node in &mut cluster.nodes()[..2] {
         wipe(node);
-        node.config_mut().listen_at_first_start();
+        node.config_mut().set(EXISTING.0, EXISTING.1);
     }
     cluster.nodes()[..2].iter_mut().for_each(Node::start);
     for node in &cluster.all()[..2] {
