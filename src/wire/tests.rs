@@ -435,7 +435,7 @@ fn a_body_of_any_content_is_read_or_refused() {
             }
             body.as_mut_slice()[position] = honest;
         }
-        for _ in 0..2_000 {
+        for _ in 0..sunstar_testbed::extent(200, 2_000) {
             let mut body = AlignedBuf::copy_of(whole.body);
             for _ in 0..random.usize(2..12) {
                 let position = random.usize(..body.len());

@@ -17,6 +17,7 @@ use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::{Duration, Instant};
 
 use bodies::{TARGETS, Target};
+use sunstar_testbed::extent;
 
 /// No input takes this long on the busiest machine, unless it never ends.
 const TIMEOUT: Duration = Duration::from_mins(2);
@@ -38,7 +39,9 @@ fn mutations_of_valid_inputs_do_no_harm() {
     for &target in &targets {
         let budget = match variable("SUNSTAR_FUZZ_SECONDS") {
             Some(all) => Budget::Time(Duration::from_millis(all * 1_000 / targets.len() as u64)),
-            None => Budget::Mutations(variable("SUNSTAR_FUZZ").unwrap_or(mutations_for(target))),
+            None => Budget::Mutations(
+                variable("SUNSTAR_FUZZ").unwrap_or(mutations_for(target) / extent(4, 1)),
+            ),
         };
         // First, because an input that aborts the process leaves no other trace.
         println!("fuzzing {} with SUNSTAR_FUZZ_SEED={seed}", target.name);

@@ -10,10 +10,13 @@ use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit};
 
+use crate::extent;
 use crate::reservation::{is_test_thread, reserve};
 
-/// The nodes of tests mostly wait for timers. With twice as many, a busy machine upsets their elections.
-const NODES_PER_CPU: u64 = 4;
+/// The nodes of tests mostly wait for timers. With more, a busy machine upsets their elections.
+const NODES_PER_CPU: u64 = 6;
+/// The gate compiles beside its tests.
+const NODES_PER_CPU_IN_CHECKS: u64 = 4;
 const MEMORY_PER_NODE: u64 = 512 << 20;
 /// The descriptors that a test holds for a node: its watchdog's pipe, connections and proxies.
 const DESCRIPTORS_PER_NODE: u64 = 64;
@@ -54,7 +57,7 @@ fn capacity() -> usize {
     let limit = std::fs::read_to_string("/sys/fs/cgroup/memory.max").unwrap_or_default();
     let memory = limit.trim().parse().unwrap_or(system.totalram * u64::from(system.mem_unit));
     let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    let nodes = (cpus * NODES_PER_CPU)
+    let nodes = (cpus * extent(NODES_PER_CPU, NODES_PER_CPU_IN_CHECKS))
         .min(memory / MEMORY_PER_NODE)
         .min(descriptors / DESCRIPTORS_PER_NODE);
     nodes.clamp(1, NODES_MAX).try_into().expect("a small number")

@@ -16,7 +16,7 @@ pub(crate) fn reserve(name: &str) -> Option<UnixDatagram> {
     }
 }
 
-/// Whether this thread ends with a test. The harness names such a thread after its test.
+/// Whether this thread ends with a test. The harness names such a thread after its test, as `sunstar-compat` does.
 pub(crate) fn is_test_thread() -> bool {
     std::thread::current().name().is_some_and(|name| name != "main")
 }

@@ -285,7 +285,7 @@ impl World {
 
 #[test]
 fn a_steady_load_a_partition_a_flapping_node_and_an_upgrade_cause_no_copying() {
-    for nodes in [6, 12, 200] {
+    for &nodes in sunstar_testbed::extent(&[6, 12][..], &[6, 12, 200]) {
         let mut world = World::settled(nodes, 3);
         world.assert_even_and_spread();
         world.slot = |_| (SLOT_BYTES, 1);
@@ -479,7 +479,9 @@ fn replicas_and_the_leaders_zone_change_online() {
     }
     for count in [5, 1, 3] {
         world.choose(replicas(count)).unwrap();
-        assert!(world.master.latest().all_groups().all(|it| it.members.len() == count.into()));
+        assert!(
+            world.master.latest().all_groups().all(|it| it.members.len() == usize::from(count))
+        );
     }
     world.choose(Choices { leader_zone: Some("z2".to_owned()), ..Choices::default() }).unwrap();
     world.kill([5]);

@@ -137,7 +137,7 @@ fn what_is_believed_can_be_used() {
     let bytes = encode_master(&master());
     let mut random = fastrand::Rng::with_seed(4);
     let mut believed = 0;
-    for _ in 0..3_000 {
+    for _ in 0..sunstar_testbed::extent(500, 3_000) {
         let mut harmed = bytes.clone();
         for _ in 0..random.u32(1..4) {
             let at = random.usize(..harmed.len());
