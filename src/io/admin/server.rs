@@ -57,6 +57,8 @@ pub struct Server {
     /// Each open connection has a reference to the inbox, so the references count the connections.
     inbox: Arc<Inbox>,
     with_usage: WithUsage,
+    /// The last connection was one too many, and the log has said so.
+    is_refusing: Cell<bool>,
 }
 
 struct Visit {
@@ -89,7 +91,13 @@ impl Server {
             }
             poller.run(&arrivals, |stream, visit| Box::pin(converse(stream, visit)));
         })?;
-        Ok(Self { cluster, connections, inbox: Arc::new(inbox), with_usage })
+        Ok(Self {
+            cluster,
+            connections,
+            inbox: Arc::new(inbox),
+            with_usage,
+            is_refusing: Cell::new(false),
+        })
     }
 
     /// Takes over a connection, or closes it if there are too many. Unless `accepts_plain`, only probes are answered
@@ -102,8 +110,12 @@ impl Server {
         accepts_plain: bool,
     ) {
         if Arc::strong_count(&self.inbox) > CONNECTIONS_MAX {
-            return tracing::warn!(target: LOG_TARGET, "too many connections to the administration port");
+            if !self.is_refusing.replace(true) {
+                tracing::warn!(target: LOG_TARGET, "too many connections to the administration port");
+            }
+            return;
         }
+        self.is_refusing.set(false);
         let Ok(address) = stream.peer_addr() else { return };
         let (inbox, with_usage) = (self.inbox.clone(), self.with_usage);
         let visit =
@@ -177,7 +189,8 @@ async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Visit) {
             ),
         })
     });
-    let served = http1::Builder::new().serve_connection(transport, service);
+    // Scripts with `nc` close their sending half, and then wait for the answer.
+    let served = http1::Builder::new().half_close(true).serve_connection(transport, service);
     match within(CONNECTION_TIME, served).await {
         Some(Err(error)) if is_hang_up(&error, has_asked.get()) => {
             tracing::debug!(target: LOG_TARGET, %address, reason = %error, "administration connection closed");
@@ -200,12 +213,12 @@ fn is_hang_up(error: &hyper::Error, has_asked: bool) -> bool {
 #[cfg(test)]
 mod tests {
     use std::io::{Read, Write};
-    use std::net::TcpListener;
+    use std::net::{Shutdown, TcpListener};
 
     use super::*;
 
     #[test]
-    fn without_glommio_a_connection_is_served_beside_a_silent_one() {
+    fn without_glommio_a_half_closed_connection_is_served_beside_a_silent_one() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let (sender, queries) = flume::unbounded();
         let inbox = Inbox::new(move |query| _ = sender.send(query));
@@ -218,7 +231,8 @@ mod tests {
         client
             .write_all(b"GET /livez HTTP/1.1\r\n\r\nGET /map HTTP/1.1\r\nconnection: close\r\n\r\n")
             .unwrap();
-        drop(queries.recv().unwrap());
+        client.shutdown(Shutdown::Write).unwrap();
+        drop(queries.recv_timeout(Duration::from_mins(1)).unwrap());
         let mut answers = String::new();
         client.read_to_string(&mut answers).unwrap();
         assert!(
