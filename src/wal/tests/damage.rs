@@ -4,6 +4,7 @@ use sunstar_base::checksum::crc32c;
 use sunstar_base::{Index, NodeId, Term};
 
 use super::scenario::{Bench, G1, G2, entry, indices};
+use crate::batch::{self, Batch, BatchHeader};
 use crate::{
     BLOCK, BatchNumber, Damage, DoubtRecord, HardStateRecord, LogError, LogView, RecoveredGroup,
     SegmentId, SegmentView, SnapshotMark,
@@ -45,6 +46,15 @@ fn damage_is_told_from_an_unfinished_write_once_the_window_is_closed() {
     assert_eq!(recovered.damage, [damage]);
     let group = &recovered.groups[&G1];
     assert_eq!((indices(group), group.doubt_kind()), (vec![1], Some(DoubtRecord::ENTRIES)));
+}
+
+/// A recycled segment still holds the batches of its earlier use, with sound checksums.
+#[test]
+fn a_batch_with_another_salt_is_not_read() {
+    let mut bytes = Vec::with_capacity(BLOCK);
+    batch::encode(&mut bytes, &BatchHeader { salt: 7, ..BatchHeader::default() }, &[]);
+    assert!(Batch::parse(&bytes, 7).is_some());
+    assert!(Batch::parse(&bytes, 8).is_none());
 }
 
 /// The last two batches were on their way together: none of them tells that the other is durable.
