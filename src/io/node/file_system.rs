@@ -8,7 +8,7 @@ use rustix::io::{Errno, ReadWriteFlags, preadv2};
 use sunstar_wal::BLOCK;
 
 use super::preflight::PreflightError;
-use crate::data_dir::overwrite_in_place;
+use crate::data_dir::{DataDirError, overwrite_in_place};
 use crate::system::{BlockMemory, direct_io, is_disk_full};
 
 /// The way that the log's writes take to the disk.
@@ -39,7 +39,12 @@ pub(super) const PAGE_CACHE_ADVICE: &str = "The log is synced through the page c
 
 /// Checks that `directory` does not lie in memory, and takes a durable write.
 pub(super) fn check_disk(directory: &Path) -> Result<WritePath, PreflightError> {
-    if let Some(file_system) = memory_file_system(directory) {
+    let in_memory = memory_file_system(directory).map_err(|source| DataDirError::Io {
+        action: "look at the file system of",
+        path: directory.to_owned(),
+        source,
+    })?;
+    if let Some(file_system) = in_memory {
         return Err(PreflightError::NotADisk { path: directory.to_owned(), file_system });
     }
     let path = directory.join("direct-io-check.tmp");
@@ -59,18 +64,22 @@ pub(super) fn check_disk(directory: &Path) -> Result<WritePath, PreflightError> 
 }
 
 /// The name of the file system that keeps the files of `directory` in memory, if one does. No node starts there.
-pub fn memory_file_system(directory: &Path) -> Option<&'static str> {
+///
+/// # Errors
+/// If the system does not say which file system has `directory`.
+pub fn memory_file_system(directory: &Path) -> io::Result<Option<&'static str>> {
     const TMPFS: u64 = 0x0102_1994;
     const RAMFS: u64 = 0x8584_58f6;
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let upper = directory.canonicalize().ok().and_then(|it| upper_layer(&mounts, &it));
     // A container does not see the layers of its own overlay, so an error says nothing.
-    let statuses = [directory].into_iter().chain(upper).flat_map(rustix::fs::statfs);
-    statuses.flat_map(|status| u64::try_from(status.f_type)).find_map(|kind| match kind {
+    let upper = upper.and_then(|it| rustix::fs::statfs(it).ok());
+    let statuses = [rustix::fs::statfs(directory)?].into_iter().chain(upper);
+    Ok(statuses.flat_map(|status| u64::try_from(status.f_type)).find_map(|kind| match kind {
         TMPFS => Some("tmpfs"),
         RAMFS => Some("ramfs"),
         _ => None,
-    })
+    }))
 }
 
 /// Where the files of `directory` are really written, if it lies on an overlay. Source: `proc_pid_mountinfo(5)`.
@@ -134,6 +143,12 @@ mod tests {
     fn a_directory_in_memory_is_refused_by_name() {
         let error = check_disk(Path::new("/dev/shm")).expect_err("tmpfs");
         assert!(error.to_string().contains("tmpfs"), "{error}");
+    }
+
+    #[test]
+    fn an_unknown_file_system_is_not_taken_for_a_disk() {
+        let error = check_disk(Path::new("/dev/null/data")).expect_err("no directory");
+        assert!(error.to_string().contains("look at the file system"), "{error}");
     }
 
     #[test]

@@ -37,8 +37,10 @@ impl Folder {
         let places = [std::env::temp_dir(), ".".into(), "/var/tmp".into()];
         let create_in =
             |place| tempfile::Builder::new().prefix("sunstar-dev-").tempdir_in(place).ok();
-        let Some(made) =
-            places.iter().filter(|place| memory_file_system(place).is_none()).find_map(create_in)
+        let Some(made) = places
+            .iter()
+            .filter(|place| matches!(memory_file_system(place), Ok(None)))
+            .find_map(create_in)
         else {
             return Err(io::Error::other(format!(
                 "{}, the current directory and /var/tmp are in memory or not writable: name a directory \
