@@ -45,6 +45,8 @@ use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, GroupId, Time};
 use sunstar_reactor::{Input, LogRead, LogWrite, MapWrite, SnapshotWrite};
 use sunstar_wal::{BLOCK, EndMark, EndMarkWrite, SegmentId, WriteId};
+
+use crate::hardware::Bottleneck;
 use volume::{FileId, Volume};
 pub use volume::{FileName, Lost};
 
@@ -52,6 +54,8 @@ pub use volume::{FileName, Lost};
 #[derive(Debug)]
 pub struct Disk {
     speed: Speed,
+    /// What the reads and writes of all cores wait for, before each takes its own time.
+    pub(super) bandwidth: Bottleneck,
     random: fastrand::Rng,
     /// What is not a core's: the superblock, the shard map, and what is known of other nodes.
     root: Volume,
@@ -170,6 +174,7 @@ impl Disk {
     pub fn new(speed: Speed, random: fastrand::Rng) -> Self {
         Self {
             speed,
+            bandwidth: Bottleneck::default(),
             random,
             root: Volume::default(),
             map: MapTask::default(),
@@ -198,7 +203,8 @@ impl Disk {
         let unwritten = self.core(core).segments.is_unwritten(segment);
         let took = self.speed.write(write.bytes.len(), unwritten, &mut self.random);
         let harm = self.core_mut(core).harms.pop_front();
-        self.begin(now + took, core, Operation::Write(write, harm));
+        let due = self.bandwidth.pass(now, write.bytes.len()) + took;
+        self.begin(due, core, Operation::Write(write, harm));
     }
 
     /// Begins to read a part of a segment; `Done::LogRead` follows.
@@ -211,7 +217,8 @@ impl Disk {
         let end = read.offset + read.length as u64;
         assert!(end <= length, "{} is read up to {end}", read.segment);
         let took = self.speed.read(read.length, &mut self.random);
-        self.begin(now + took, core, Operation::Read(read));
+        let due = self.bandwidth.pass(now, read.length) + took;
+        self.begin(due, core, Operation::Read(read));
     }
 
     /// Begins to create a segment; `Done::SegmentReady` or `Done::SegmentFailed` follows.

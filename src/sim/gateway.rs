@@ -201,7 +201,8 @@ impl Core {
     }
 
     /// The view, if it has changed: building one at every tick would take much of a run's time.
-    fn newer_view(&self) -> Option<View> {
+    fn newer_view(&mut self) -> Option<View> {
+        let has_rested = self.viewed_at.replace(self.turns) == Some(self.turns) && !self.stepped;
         let old = self.transport.as_ref()?.gateway.view();
         let (map, peers) = (self.peering.map(), self.peering.nodes());
         let leaders = map
@@ -209,7 +210,8 @@ impl Core {
             .iter()
             .filter_map(|group| Some((group.id, self.reactor.nearest_leader_of(group.id)?)));
         let is_same = old.map.epoch == map.epoch
-            && leaders.clone().eq(old.leaders.iter().map(|(&group, &node)| (group, node)))
+            && (has_rested
+                || leaders.clone().eq(old.leaders.iter().map(|(&group, &node)| (group, node))))
             && peers.iter().all(|(id, peer)| {
                 old.nodes.get(id).is_some_and(|it| (it.is_up, it.since) == (peer.up, peer.since))
             });

@@ -413,21 +413,26 @@ impl World {
         if there >= NODES_MAX {
             return None;
         }
+        let smp = self.swarm.random(Fault::AddNode).u16(1..=2);
+        Some(self.add_machine(smp))
+    }
+
+    /// Adds a machine with so many cores, and returns the operation by which it joins.
+    pub(super) fn add_machine(&mut self, smp: u16) -> PlacementOperation {
         let id = NodeId(self.nodes.keys().map(|id| id.0).max().unwrap_or_default() + 1);
         let random = self.swarm.random(Fault::AddNode);
-        let smp = random.u16(1..=2);
         let clock = NodeClock::new(Time(0), Micros(random.u64(0..1_000_000_000)));
         let mut seed = random.fork();
         let mut node = Node::new(id, (smp, ShardMap::clone(&self.out.map)), clock, &mut seed);
         node.standing = Standing::Newcomer;
         self.nodes.insert(id, node);
         let NodeInfo { client_address, peer_address, .. } = node_info(id);
-        Some(PlacementOperation::AddNode {
+        PlacementOperation::AddNode {
             node: id,
             client_address,
             peer_address,
             zone: None,
             memory: None,
-        })
+        }
     }
 }

@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, VecDeque};
 use sunstar_base::collections::VecMap;
 use sunstar_base::{NodeId, Time};
 
+use super::hardware::Bottleneck;
 use super::packet::{Packet, Port};
 use super::schedule::Schedule;
 use super::weather::{Weather, befalls};
@@ -63,6 +64,8 @@ pub(super) struct Network {
     arrivals: Schedule<(Wire, Side)>,
     /// How often each way is cut at present.
     cuts: VecMap<Way, u32>,
+    /// The links of the hosts whose speed is limited: outward, and inward.
+    links: VecMap<NodeId, [Bottleneck; 2]>,
     pub(super) weather: Weather,
     /// Whether batches are lost, doubled and overtaken one by one.
     harsh: bool,
@@ -109,11 +112,22 @@ impl Network {
             made: 0,
             arrivals: Schedule::new(),
             cuts: VecMap::new(),
+            links: VecMap::new(),
             weather,
             harsh,
             random,
             mishaps: Mishaps::default(),
         }
+    }
+
+    /// Limits the speed of a host's link.
+    pub(super) fn set_link(&mut self, host: NodeId, bytes_per_us: u64) {
+        self.links.insert(host, [Bottleneck::new(bytes_per_us); 2]);
+    }
+
+    /// Whether the speed of a host's link is limited.
+    pub(super) fn has_link(&self, host: NodeId) -> bool {
+        self.links.contains_key(&host)
     }
 
     /// Begins a connection: `Packet::Call` is on its way.
@@ -158,8 +172,14 @@ impl Network {
             delay.0 += self.weather.resend(&mut self.random).0;
         }
         let Some(connection) = self.connections.get_mut(&wire) else { return };
+        let mut passed = now;
+        for (direction, side) in [from, to].into_iter().enumerate() {
+            if let Some(link) = self.links.get_mut(&connection.hosts[side.index()]) {
+                passed = passed.max(link[direction].pass(now, packet.bytes().len()));
+            }
+        }
         let lane = &mut connection.lanes[to.index()];
-        lane.last_due = lane.last_due.max(now + delay);
+        lane.last_due = lane.last_due.max(passed + delay);
         lane.packets.push_back((lane.last_due, packet));
         if !lane.stalled {
             self.arrivals.plan(lane.last_due, (wire, to));

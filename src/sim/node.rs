@@ -12,6 +12,7 @@ use sunstar_wal::Superblock;
 use super::clock::NodeClock;
 use super::disk::{Disk, Done, Files, Lost, Refusal, Settings, Speed, Start};
 use super::event::{Event, Life};
+use super::hardware::{Bottleneck, Intake};
 use super::letter::Letter;
 use super::network::Delivery;
 use super::packet::{Packet, Port};
@@ -151,14 +152,20 @@ impl Node {
             if shape.is_supervised {
                 reactor.step(now, Input::SuperviseAtFirstStart { balances: false });
             }
-            started.push(Core::new(reactor, peering, transport));
+            let intake = shape.hardware.map(Intake::new);
+            started.push(Core { intake, ..Core::new(reactor, peering, transport) });
+        }
+        if let Some(hardware) = shape.hardware.filter(|_| !out.network.has_link(self.id)) {
+            out.network.set_link(self.id, hardware.link_bytes_per_us);
+            self.disk.bandwidth = Bottleneck::new(hardware.disk_bytes_per_us);
         }
         if !std::mem::replace(&mut self.powered, true) {
             out.network.lighten(out.now, self.id);
         }
         let life = out.next_life();
         let process = Process::new(self.id, superblock.incarnation, life, started);
-        self.process.insert(process).has_formatted = formatted;
+        let process = self.process.insert(process);
+        (process.has_formatted, process.free_bytes) = (formatted, shape.free_bytes);
         out.trace.say(out.now, || format!("{} starts", self.id));
         out.plan_in(Micros(1), Event::Tick { node: self.id, life });
         Ok(())

@@ -83,6 +83,9 @@ impl Plan {
         if random.u8(..SHORT_OF_CPU_IN) == 0 {
             shape.cpu_wait = Micros::from_millis(1);
         }
+        if random.bool() {
+            shape.free_bytes = 1 << 40;
+        }
         Self { shape, habits, redis_habits, gateways, options, stormy, lifetime, upgrade_after }
     }
 

@@ -10,6 +10,7 @@ use sunstar_resp::Transport;
 
 use super::costs::Sent;
 use super::event::{CoreAddress, Event, Life};
+use super::hardware::Intake;
 use super::letter::Letter;
 use super::network::Wire;
 use super::sockets::Socket;
@@ -42,6 +43,8 @@ pub(super) struct Process {
     /// Too much waits between its cores: none is given a client's command for another.
     pub(super) mesh_full: bool,
     pub(super) sent: Sent,
+    /// See `Shape::free_bytes`.
+    pub(super) free_bytes: u64,
     /// This process has formatted its disk.
     pub(super) has_formatted: bool,
     /// The other cluster to which this process must yield.
@@ -66,6 +69,11 @@ pub(super) struct Core {
     pub(super) transport: Option<Transport<Wire>>,
     /// Of native clients' handshakes.
     pub(super) greetings: Deadlines<Wire>,
+    /// What the core has taken in, on `Hardware` with limits.
+    pub(super) intake: Option<Intake>,
+    /// The core's turns so far, and their number when the gateway's view of the leaders was last compared.
+    pub(super) turns: u64,
+    pub(super) viewed_at: Option<u64>,
 }
 
 impl Process {
@@ -88,6 +96,7 @@ impl Process {
             leaving: false,
             mesh_full: false,
             sent: Sent::default(),
+            free_bytes: 0,
             has_formatted: false,
             rival: None,
         }
@@ -99,6 +108,10 @@ impl Process {
 
     pub(super) fn cores(&self) -> impl Iterator<Item = &Core> {
         self.cores.iter()
+    }
+
+    pub(super) fn intakes(&mut self) -> impl Iterator<Item = &mut Intake> {
+        self.cores.iter_mut().filter_map(|core| core.intake.as_mut())
     }
 
     /// Core 0's, which watches the other nodes and knows their disks.
@@ -223,10 +236,16 @@ impl Core {
             peering,
             transport,
             greetings: Deadlines::default(),
+            intake: None,
+            turns: 0,
+            viewed_at: None,
         }
     }
 
     pub(super) fn step(&mut self, now: Time, input: Input<'_>) {
+        if let Some(intake) = &mut self.intake {
+            intake.note(&input);
+        }
         self.reactor.step(now, input);
         self.stepped = true;
     }

@@ -5,6 +5,7 @@ use sunstar_kv::Limits;
 use sunstar_placement::{GroupInfo, NodeInfo, ShardMap};
 use sunstar_raft::Lease;
 
+use super::hardware::Hardware;
 use super::packet::Port;
 use super::trials::BALLAST_BYTES;
 use super::weather::Weather;
@@ -52,6 +53,10 @@ pub struct Shape {
     pub harsh_links: bool,
     /// How packets fare when nothing goes wrong.
     pub weather: Weather,
+    /// See `reactor::Reactor::note_free_space`. A disk that is full has none.
+    pub free_bytes: u64,
+    /// The speeds of each node. Without them, bytes and messages never wait for each other.
+    pub hardware: Option<Hardware>,
 }
 
 impl Shape {
@@ -77,6 +82,8 @@ impl Shape {
             cpu_wait: Micros(0),
             harsh_links: false,
             weather: Weather::fair(),
+            free_bytes: 0,
+            hardware: None,
         }
     }
 

@@ -6,7 +6,11 @@ use sunstar_placement::{GroupInfo, META, ShardMap};
 use sunstar_reactor::ReplicaView;
 
 use super::node::Standing;
+use super::process::Process;
 use super::world::World;
+
+/// The entries by which a replica that keeps up may lag.
+const LAG_MAX: u64 = 16;
 
 impl World {
     /// What every replica looks like, one a line.
@@ -77,6 +81,31 @@ impl World {
             && map.groups.iter().all(owned)
             && self.ward.nobody_is_lost()
             && self.governor.is_content(map.epoch)
+    }
+
+    /// Whether every member of every group follows the newest map and keeps up. Unlike [`Self::is_steady`], this can
+    /// hold under load.
+    pub(super) fn is_in_place(&self) -> bool {
+        self.governor.is_content(self.map().epoch) && self.out_of_place().is_none()
+    }
+
+    /// A member for which [`Self::is_in_place`] does not hold, with its replica if it runs one.
+    pub(super) fn out_of_place(&self) -> Option<(GroupId, NodeId, Option<ReplicaView>)> {
+        let map = self.map();
+        let members = map.all_groups().flat_map(|it| it.members.iter().map(|&node| (it.id, node)));
+        let mut replicas = members.map(|(group, node)| {
+            let cores = self.nodes[&node].process.iter().flat_map(Process::cores);
+            let home = ShardMap::home_core(group, self.nodes[&node].smp());
+            let mut here = cores.skip(home.0.into()).take(1).flat_map(|it| it.reactor.replicas());
+            (group, node, here.find(|it| it.group == group))
+        });
+        replicas.find(|&(group, node, replica)| {
+            !replica.is_some_and(|it| {
+                let newest = self.invariants.begun.get(&group).copied().unwrap_or_default();
+                let keeps_up = it.applied_index.plus(LAG_MAX) >= newest;
+                follows(&it, node, map) && it.certain && it.leader.is_some() && keeps_up
+            })
+        })
     }
 }
 

@@ -96,6 +96,8 @@ impl Process {
         self.core(core).peering.tick(reach.now);
         self.pump_peering(core, reach);
         self.tick_gateway(core, reach);
+        let free_bytes = if reach.disk.is_full() { 0 } else { self.free_bytes };
+        self.core(core).reactor.note_free_space(free_bytes);
         reach.disk.mark_end(reach.out.now, core, self.core(core).reactor.durable_log_end());
     }
 
@@ -128,7 +130,9 @@ impl Process {
         let mut effects = Effects::default();
         own.reactor.finish_turn(now, &mut effects);
         own.reactor.check_invariants();
-        own.busy_until = reach.out.now + Micros(reach.out.random.u64(1..=TURN_MAX));
+        own.turns += 1;
+        let spent = own.intake.as_mut().map_or(Micros(0), |it| std::mem::take(&mut it.spent));
+        own.busy_until = reach.out.now + spent + Micros(reach.out.random.u64(1..=TURN_MAX));
         // First, because the other effects may concern the nodes that it adds.
         if let Some(map) = effects.map_adopted.take() {
             reach

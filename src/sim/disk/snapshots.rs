@@ -72,7 +72,8 @@ impl Disk {
         let (took, step) = match task {
             SnapshotTask::Write(write) => {
                 let took = self.speed.write(write.bytes.len(), true, &mut self.random);
-                (took, SnapshotStep::Piece(write, took))
+                let due = self.bandwidth.pass(now, write.bytes.len()) + took;
+                (due.since(now), SnapshotStep::Piece(write, took))
             }
             SnapshotTask::Remove(group) => {
                 self.core_mut(core).remove_snapshots(|its, _| its == group);
