@@ -13,6 +13,7 @@
 //! What lies between applied and handed out is with the host; it is bounded in bytes (`hand_out`).
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 
 use sunstar_base::{Index, Term, WallTime};
 
@@ -41,6 +42,9 @@ pub(super) struct Log {
     /// Everything up to here is applied, as the host says. Never falls;
     /// `applied_index <= handed_out_index`.
     applied_index: Index,
+    /// The first and the last entry whose payloads are placeholders (`unloaded`); all lie after `handed_out_index`.
+    /// Their places count the true payloads.
+    unloaded: Option<(Index, Index)>,
 }
 
 /// An entry in memory.
@@ -89,6 +93,7 @@ impl Log {
             commit_index: snapshot.index,
             handed_out_index: snapshot.index,
             applied_index: snapshot.index,
+            unloaded: None,
             snapshot,
         };
         for entry in entries {
@@ -136,7 +141,60 @@ impl Log {
 
     /// Bytes of the entries in memory, about.
     pub(super) fn bytes(&self) -> usize {
-        self.bytes_between(self.base.index, self.last_index())
+        let absent = |(first, last): (Index, Index)| self.bytes_between(first.previous(), last);
+        self.bytes_between(self.base.index, self.last_index()) - self.unloaded.map_or(0, absent)
+    }
+
+    /// See `Raft::leave_on_disk`.
+    pub(super) fn leave_on_disk(&mut self, first: Index, lengths: &[usize]) {
+        let (last, commit) = (self.last_index(), self.commit_index);
+        assert!(first > commit, "leaves {first} on the disk, committed up to {commit}");
+        assert_eq!(first.plus(lengths.len() as u64), last.next(), "a length for each entry");
+        let mut payload_upto = self.payload_upto(first.previous());
+        let position = self.slots.len() - lengths.len();
+        for (slot, &length) in self.slots.range_mut(position..).zip(lengths) {
+            payload_upto += length as u64;
+            slot.payload_upto = payload_upto;
+        }
+        self.set_unloaded(first, last);
+    }
+
+    pub(super) fn unloaded(&self) -> Option<RangeInclusive<Index>> {
+        self.unloaded.map(|(first, last)| first..=last)
+    }
+
+    pub(super) fn is_unloaded(&self, index: Index) -> bool {
+        self.unloaded.is_some_and(|(first, last)| first <= index && index <= last)
+    }
+
+    /// Gives the first unloaded entry its payload, if this is that entry.
+    pub(super) fn load(&mut self, entry: Entry) {
+        let Some((first, last)) = self.unloaded else { return };
+        if entry.index == first && self.matches(first, entry.term) {
+            let length = self.payload_between(first.previous(), first);
+            assert_eq!(entry.payload.len(), length, "the payload of {first}");
+            let position = self.position(first).expect("it matches");
+            self.slots[position].entry = entry;
+            self.set_unloaded(first.next(), last);
+        }
+    }
+
+    /// See `Raft::bytes_loaded_after`.
+    pub(super) fn bytes_loaded_after(&self, index: Index) -> usize {
+        let upto = self.loaded_upto(self.base.index, self.last_index());
+        self.bytes_between(index.clamp(self.base.index, upto), upto)
+    }
+
+    /// How far the entries after `after` have their payloads, but at most `upto`.
+    fn loaded_upto(&self, after: Index, upto: Index) -> Index {
+        match self.unloaded {
+            Some((first, last)) if after < last => upto.min(first.previous().max(after)),
+            _ => upto,
+        }
+    }
+
+    fn set_unloaded(&mut self, first: Index, last: Index) {
+        self.unloaded = (first <= last).then_some((first, last));
     }
 
     /// The entry at `index`, if it is in memory.
@@ -228,7 +286,8 @@ impl Log {
         let at_least = if entries.is_empty() { from } else { before };
         let count_max = entries_max.saturating_sub(entries.len()) as u64;
         let upto = Index(before.0.saturating_add(count_max)).max(at_least).min(self.last_index());
-        let upto = self.last_within_bytes(before, bytes_max, at_least, upto);
+        let upto =
+            self.last_within_bytes(before, bytes_max, at_least, self.loaded_upto(before, upto));
         entries.extend(self.between(before, upto).cloned());
         self.bytes_between(before, upto)
     }
@@ -260,6 +319,9 @@ impl Log {
         if let Some(position) = self.position(index) {
             self.slots.truncate(position);
         }
+        if let Some((first, last)) = self.unloaded {
+            self.set_unloaded(first, last.min(index.previous()));
+        }
     }
 
     /// Bytes of payload that are not committed.
@@ -281,8 +343,9 @@ impl Log {
     /// stays within `bytes_max`; but at least one, if none is being applied.
     pub(super) fn hand_out(&mut self, bytes_max: usize, output: &mut Output) {
         let (applied, before) = (self.applied_index, self.handed_out_index);
-        let at_least = before.max(applied.next()).min(self.commit_index);
-        let upto = self.last_within_bytes(applied, bytes_max, at_least, self.commit_index);
+        let ready = self.loaded_upto(before, self.commit_index);
+        let at_least = before.max(applied.next()).min(ready);
+        let upto = self.last_within_bytes(applied, bytes_max, at_least, ready);
         if let Some(waiting) = output.committed.last() {
             assert_eq!(waiting.index, before, "entries to apply are skipped or repeated");
         }
@@ -355,6 +418,8 @@ impl Log {
     pub(super) fn begin_after(&mut self, snapshot: SnapshotMeta, follows: bool) {
         let commit = self.commit_index;
         assert!(snapshot.index > commit, "snapshot at {}, commit {commit}", snapshot.index);
+        let keeps_unloaded = self.unloaded.take().is_some_and(|(_, last)| last > snapshot.index);
+        assert!(!(follows && keeps_unloaded), "the snapshot at {} was not offered", snapshot.index);
         let mut payload_upto = 0;
         if follows {
             let covered = self.slots.partition_point(|slot| slot.entry.index <= snapshot.index);
@@ -388,7 +453,9 @@ impl Log {
             assert!(entry.term >= previous.term, "terms fall at {}", entry.index);
             assert!(entry.timestamp >= previous.timestamp, "time stamps fall at {}", entry.index);
             let payload = payload_upto - previous.payload_upto;
-            assert_eq!(payload, entry.payload.len() as u64, "bytes up to {}", entry.index);
+            if !self.is_unloaded(entry.index) {
+                assert_eq!(payload, entry.payload.len() as u64, "bytes up to {}", entry.index);
+            }
             previous = Place::from(slot);
         }
     }

@@ -131,6 +131,7 @@ mod snapshot;
 mod staging;
 mod timers;
 mod transfer;
+mod unloaded;
 mod waiters;
 mod witnesses;
 

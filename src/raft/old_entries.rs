@@ -93,8 +93,11 @@ impl Raft {
             return;
         }
         // What is in memory may have been replaced since it was read.
-        entries.retain(|entry| entry.index <= sender.log.base_index());
-        if let Some(Entry { index, term, .. }) = entries.last() {
+        let log = sender.log;
+        let is_old = |entry: &&Entry| entry.index <= log.base_index();
+        let is_unloaded = |it: &Entry| log.is_unloaded(it.index) && log.matches(it.index, it.term);
+        entries.truncate(entries.iter().take_while(|it| is_old(it) || is_unloaded(it)).count());
+        if let Some(Entry { index, term, .. }) = entries.iter().rfind(is_old) {
             let base = sender.log.base_term();
             assert!(*term <= base, "read {index} of term {term}, but the log goes on in {base}");
         }
@@ -115,9 +118,9 @@ impl Sender<'_> {
         if previous == snapshot.index {
             peer.fetch.place = Some((previous, snapshot.term));
         }
-        let known = peer.fetch.term_at(previous).is_some();
+        let known = self.term_known(peer, previous).is_some();
         let from = if known { peer.next_index } else { previous };
-        if !self.log.is_stored(from) {
+        if !self.log.is_stored(from) && !self.log.is_unloaded(from) {
             return Self::request_snapshot(peer, now, output);
         }
         peer.fetch.asked = Some(from);
@@ -146,7 +149,7 @@ impl Sender<'_> {
         }
         while peer.may_send(self.config) {
             let previous_index = peer.next_index.previous();
-            let Some(previous_term) = peer.fetch.term_at(previous_index) else { break };
+            let Some(previous_term) = self.term_known(peer, previous_index) else { break };
             let rest = read.partition_point(|entry| entry.index < peer.next_index);
             let entries = self.fitting(&read[rest..]);
             let Some(last) = entries.last().filter(|_| entries[0].index == peer.next_index) else {

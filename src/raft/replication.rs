@@ -318,6 +318,9 @@ impl Sender<'_> {
             }
             return self.fetch(peer, now, output);
         };
+        if self.log.is_unloaded(peer.next_index) {
+            return self.fetch(peer, now, output);
+        }
         if previous_index == self.log.last_index() && !peer.is_probing() {
             return;
         }
