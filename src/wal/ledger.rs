@@ -6,11 +6,11 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use sunstar_base::collections::VecMap;
+use sunstar_base::collections::{ColdSort, VecMap};
 use sunstar_base::{GroupId, Index};
 
 use super::damage::Loss;
-use super::places::Places;
+use super::places::{Places, Run};
 use super::planted::{PlantedBug, is_planted};
 use super::record::{GroupRecord, Record};
 use super::stretch::{Extent, Extents, Stretch};
@@ -26,6 +26,8 @@ pub(super) struct Ledger {
     /// Where each group's entries lie: all that are in a segment in use, were not replaced and not
     /// dropped, needed or not.
     places: VecMap<GroupId, Places>,
+    /// The segment of this batch stays in use although snapshots cover it, and so do all later ones.
+    kept_from: Option<BatchNumber>,
 }
 
 /// A segment in use.
@@ -324,6 +326,22 @@ impl Ledger {
         (at + 1 < self.segments.len()).then_some(at)
     }
 
+    /// Keeps each group's entries from an index on, in the place of those that were kept before. `next`: the next batch.
+    pub(super) fn keep(
+        &mut self,
+        needs: impl Iterator<Item = (GroupId, Index)>,
+        next: BatchNumber,
+    ) {
+        let batch = |(group, from)| self.places.get(&group)?.first_batch_from(from);
+        self.kept_from = needs.map(|need| batch(need).unwrap_or(next)).min();
+    }
+
+    /// How many of the newest segments are kept.
+    pub(super) fn kept_segments(&self) -> usize {
+        let from = self.kept_from.filter(|_| !self.segments.is_empty());
+        from.map_or(0, |batch| self.segments.len() - self.segment_of(batch))
+    }
+
     /// Takes the oldest segment out of use if nobody needs it and what made it so is durable.
     pub(super) fn take_unneeded(
         &mut self,
@@ -331,7 +349,7 @@ impl Ledger {
         durable: BatchNumber,
     ) -> Option<SegmentId> {
         let together = self.given_up_together();
-        if self.segments.len() <= together {
+        if self.segments.len() < together + self.kept_segments().max(1) {
             return None;
         }
         for segment in self.segments.iter_mut().take(together) {
@@ -389,6 +407,41 @@ impl Ledger {
             let (segment, extent) = self.extent(run.batch);
             let follows = run.first == stretch.last().next();
             if !follows || !stretch.extend(segment.id, extent, (group, run), bytes_max) {
+                break;
+            }
+        }
+        Some(stretch)
+    }
+
+    /// Like [`Self::locate`], for the group whose wanted entry lies earliest. Other groups get those of their wanted
+    /// entries that lie in the same `bytes_max`.
+    pub(super) fn locate_shared(
+        &self,
+        wanted: &[(GroupId, Index)],
+        durable: BatchNumber,
+        bytes_max: usize,
+    ) -> Option<Stretch> {
+        let runs_of = |&(group, from): &(GroupId, Index)| {
+            let runs = self.places.get(&group).into_iter().flat_map(move |it| it.from(from));
+            // A stretch is read forwards, and a copy lies behind the entries that follow it.
+            runs.scan((from, BatchNumber(0)), move |(next, batch), run| {
+                let follows = run.first == *next && (*batch..=durable).contains(&run.batch);
+                (*next, *batch) = (run.last().next(), run.batch);
+                follows.then_some((group, run))
+            })
+        };
+        let first = wanted.iter().filter_map(|it| runs_of(it).next()).map(|it| it.1.batch).min()?;
+        let (segment, begin) = self.extent(first);
+        let is_near = |(_, run): &(GroupId, Run)| {
+            let (its, extent) = self.extent(run.batch);
+            its.id == segment.id && extent.offset - begin.offset <= bytes_max as u64
+        };
+        let mut runs: Vec<_> =
+            wanted.iter().flat_map(|it| runs_of(it).take_while(is_near)).collect();
+        runs.cold_sort_by_key(|(group, run)| (run.batch, *group, run.first));
+        let mut stretch = Stretch::new((segment.id, segment.salt), begin, runs[0]);
+        for &(group, run) in &runs[1..] {
+            if !stretch.extend(segment.id, self.extent(run.batch).1, (group, run), bytes_max) {
                 break;
             }
         }

@@ -8,7 +8,7 @@ use super::batch::{self, BatchHeader};
 use super::damage::Loss;
 use super::ledger::{Holder, Ledger};
 use super::planted::{PlantedBug, is_planted};
-use super::pool::{Pool, Position};
+use super::pool::{Pool, Position, SPARES_MAX};
 use super::record::{GroupRecord, Record};
 use super::segment::SegmentHeader;
 use super::stretch::Extent;
@@ -328,6 +328,29 @@ impl Log {
     /// call.
     pub fn give_back_untouched(&mut self) -> Option<SegmentId> {
         self.pool.give_back_untouched()
+    }
+
+    /// A spare segment that is to be removed since the log has more than `files_max`, beside the usual few spares.
+    pub fn give_back_beyond(&mut self, files_max: u64) -> Option<SegmentId> {
+        self.pool.give_back(self.spares_within(files_max))
+    }
+
+    /// Whether [`Self::give_back_beyond`] would have more to give after [`Self::seal_releases`].
+    pub fn has_releases_beyond(&self, files_max: u64) -> bool {
+        self.pool.has_untold_release(self.window.issued())
+            && self.pool.unused() > self.spares_within(files_max)
+    }
+
+    /// Writes a batch without records if the log is idle. Once that is durable, the segments given up are spares.
+    pub fn seal_releases(&mut self, writes: &mut Vec<Write>) -> Option<BatchNumber> {
+        let is_idle = self.in_flight() == 0 && !self.has_staged();
+        (is_idle && self.make_room(BLOCK + RESERVE, writes))
+            .then(|| self.issue(Vec::with_capacity(BLOCK), &[], writes))
+    }
+
+    fn spares_within(&self, files_max: u64) -> usize {
+        let spares = files_max.saturating_sub(self.live_segments() as u64);
+        usize::try_from(spares.saturating_add(SPARES_MAX)).unwrap_or(usize::MAX)
     }
 
     /// Entries of `group` up to `index` are covered by a durable snapshot. Segments that no group

@@ -47,6 +47,7 @@
 //! Sources: "Protocol-Aware Recovery for Consensus-Based Storage" (FAST '18) for telling damage from
 //! unfinished writes; "Can Applications Recover from fsync Failures?" (ATC '20).
 
+mod abridgement;
 mod batch;
 mod config;
 mod copies;
@@ -74,6 +75,7 @@ mod window;
 #[cfg(test)]
 mod tests;
 
+pub use abridgement::Abridgement;
 pub use config::LogConfig;
 pub use damage::Damage;
 pub use end_mark::{EndMark, EndMarkFault, EndMarkWrite};

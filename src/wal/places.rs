@@ -118,6 +118,12 @@ impl Places {
         there.into_iter().find(|run| batches.contains(&run.batch)).map(Run::last)
     }
 
+    /// The earliest batch with an entry from `index` on.
+    pub(super) fn first_batch_from(&self, index: Index) -> Option<BatchNumber> {
+        let mut batches = self.from(index).map(|run| run.batch);
+        if self.is_mixed { batches.min() } else { batches.next() }
+    }
+
     /// The runs, or parts of runs, from `index` on.
     pub(super) fn from(&self, index: Index) -> impl Iterator<Item = Run> {
         let at = self.runs.partition_point(|run| run.last() < index);

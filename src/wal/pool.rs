@@ -69,6 +69,11 @@ impl Pool {
         self.spares.len()
     }
 
+    /// How many segments are spares, or were given up and will be.
+    pub(super) fn unused(&self) -> usize {
+        self.spares.len() + self.released.len()
+    }
+
     /// Takes a segment to write over, if one is ready.
     pub(super) fn take(&mut self) -> Option<SegmentId> {
         let taken = self.spares.pop_front();
@@ -120,7 +125,7 @@ impl Pool {
 
     /// Whether the log might come to its end before another file is made.
     fn is_short(&self, at: Position) -> bool {
-        let spares = (self.spares.len() + self.released.len()) as u64;
+        let spares = self.unused() as u64;
         let ahead = at.room + spares * at.segment_bytes;
         let wanted = at.segment_bytes + at.segment_bytes / 2 + 2 * self.written_meanwhile;
         self.spares.is_empty() || (spares < SPARES_MAX && ahead < wanted)
@@ -152,7 +157,7 @@ impl Pool {
 }
 
 /// Files in waiting at most, unless segments given up make them more.
-const SPARES_MAX: u64 = 3;
+pub(super) const SPARES_MAX: u64 = 3;
 
 #[cfg(test)]
 mod tests {

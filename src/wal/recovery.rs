@@ -13,8 +13,8 @@ use super::planted::{PlantedBug, is_planted};
 use super::segment::SegmentHeader;
 use super::strand::{Bounds, Strand};
 use super::{
-    BLOCK, BatchNumber, DoubtRecord, EndMark, EntryRecord, HardStateRecord, LogConfig, LogError,
-    SegmentId, SnapshotMark,
+    Abridgement, BLOCK, BatchNumber, DoubtRecord, EndMark, EntryRecord, HardStateRecord, LogConfig,
+    LogError, SegmentId, SnapshotMark,
 };
 
 /// Reads a core's log after a restart.
@@ -31,6 +31,7 @@ use super::{
 #[derive(Debug)]
 pub struct Recovery {
     config: LogConfig,
+    abridgement: Abridgement,
     /// Files without a header.
     blank: Vec<SegmentId>,
     /// Files with one.
@@ -169,6 +170,7 @@ impl Recovery {
     pub fn new(config: LogConfig) -> Self {
         Self {
             config,
+            abridgement: Abridgement::default(),
             blank: Vec::new(),
             headers: VecMap::new(),
             fed: Vec::new(),
@@ -188,6 +190,12 @@ impl Recovery {
         recovery
     }
 
+    /// The same recovery, keeping only a part of the payloads.
+    #[must_use]
+    pub fn abridged(self, abridgement: Abridgement) -> Self {
+        Self { abridgement, ..self }
+    }
+
     /// Another reading, if something that was durable is damaged: to go on behind it takes knowing up
     /// to where things were durable. Nothing if the log is whole, or damaged at its very beginning.
     #[must_use]
@@ -200,6 +208,7 @@ impl Recovery {
         damaged.then(|| Self {
             damaged: Some(self.told),
             told: self.told,
+            abridgement: self.abridgement,
             ..Self::new(self.config)
         })
     }
@@ -279,7 +288,7 @@ impl Recovery {
             return;
         }
         if self.strands.is_empty() {
-            self.strands.push(Strand::default());
+            self.strands.push(Strand::new(self.abridgement));
         }
         let strand = &mut self.strands[0];
         let before = strand.ledger.segments.back().map(|last| self.headers[&last.id].order);
@@ -314,7 +323,7 @@ impl Recovery {
         let position = self.strands.iter().position(|strand| strand.is_followed_by(&first.header));
         let strand = match position {
             Some(position) => &mut self.strands[position],
-            None => self.strands.push_mut(Strand::default()),
+            None => self.strands.push_mut(Strand::new(self.abridgement)),
         };
         let told = &mut self.told;
         strand.follow(segment, header, bytes, |batch| told.hear(batch));

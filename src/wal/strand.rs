@@ -18,7 +18,9 @@ use super::planted::{PlantedBug, is_planted};
 use super::record::{GroupRecord, Record};
 use super::segment::SegmentHeader;
 use super::stretch::Extent;
-use super::{BLOCK, BatchNumber, DoubtRecord, EntryRecord, LogError, RecoveredGroup, SegmentId};
+use super::{
+    Abridgement, BLOCK, BatchNumber, DoubtRecord, EntryRecord, LogError, RecoveredGroup, SegmentId,
+};
 
 /// A row of batches that hang together.
 #[derive(Debug, Default)]
@@ -27,6 +29,8 @@ pub(super) struct Strand {
     pub(super) ledger: Ledger,
     /// What its records add up to, but for copies.
     groups: BTreeMap<GroupId, RecoveredGroup>,
+    /// How much of their payloads is kept.
+    abridgement: Abridgement,
     /// Groups whose entries do not count at present, since some are lost before them.
     holes: VecMap<GroupId, Hole>,
     /// Losses that doubts of the groups know of.
@@ -89,6 +93,10 @@ enum Hole {
 }
 
 impl Strand {
+    pub(super) fn new(abridgement: Abridgement) -> Self {
+        Self { abridgement, ..Self::default() }
+    }
+
     /// Whether a batch with this header comes next.
     pub(super) fn is_followed_by(&self, header: &BatchHeader) -> bool {
         header.number == self.end.next()
@@ -353,7 +361,10 @@ impl Strand {
         self.bytes += batch.extent() as u64;
     }
 
-    fn replay(&mut self, record: GroupRecord, durable: bool) {
+    fn replay(&mut self, mut record: GroupRecord, durable: bool) {
+        if let Record::Entry(entry) | Record::Copy(entry) = &mut record.record {
+            self.abridgement.apply(entry);
+        }
         let known =
             matches!(record.record, Record::Doubt(..)) && self.losses_are_known(record.group);
         let group = self.groups.entry(record.group).or_default();

@@ -29,6 +29,29 @@ impl Log {
         Some(stretch)
     }
 
+    /// Like [`Self::begin_read`] for several groups, each from its index on. The read serves the group whose entry lies
+    /// earliest, and the others as far as their entries lie in the same bytes.
+    pub fn begin_shared_read(
+        &mut self,
+        wanted: &[(GroupId, Index)],
+        bytes_max: usize,
+    ) -> Option<Stretch> {
+        let stretch = self.ledger.locate_shared(wanted, self.window.durable(), bytes_max)?;
+        self.ledger.count_reader(stretch.segment, 1);
+        Some(stretch)
+    }
+
+    /// Keeps each group's entries from its index on readable, whatever is trimmed, until the next call.
+    pub fn keep(&mut self, needs: impl Iterator<Item = (GroupId, Index)>) {
+        self.ledger.keep(needs, self.window.issued().next());
+        self.release();
+    }
+
+    /// How many of the segments in use are kept so.
+    pub fn kept_segments(&self) -> usize {
+        self.ledger.kept_segments()
+    }
+
     /// Where to read entries that are to be written again ([`Self::stage_copy`]) to free the oldest
     /// segment, from batch `from` on: as many as lie together in about `bytes_max`; nothing if there are
     /// none. Until [`Self::end_read`] the segment is not used again.
