@@ -45,6 +45,7 @@
 
 mod admin;
 mod agreement;
+mod backoff;
 mod backups;
 mod clients;
 mod config;

@@ -208,6 +208,7 @@ mod tests {
             Message::Transition { epoch: 3, gained, lost: lost.clone() },
             Message::Pull { epoch: 3, group, slot, arrival: name, next: 2, room: 5 },
             Message::RoomWanted { epoch: 3, slot, arrival: name, bytes: 5 },
+            Message::Queued { epoch: 3, slot },
             Message::DiskFull { node: NodeId(6) },
             Message::DiskHasRoom { node: NodeId(6) },
             Message::LinkBroken { node: NodeId(6) },

@@ -25,6 +25,8 @@ pub(super) struct Reconciler {
     /// When the groups are asked next, and when the silent ones are next named in the node's log.
     pub(super) ask_at: Time,
     pub(super) line_at: Time,
+    /// How often the groups were asked in this stage.
+    pub(super) asked: u32,
     /// The last answer of each group.
     pub(super) inventories: VecMap<GroupId, Return>,
 }
@@ -51,7 +53,15 @@ pub(super) struct Outcome {
 impl Reconciler {
     pub(super) fn new(now: Time, round: u64) -> Self {
         let (stage, inventories, line_at) = (Stage::RollCall, VecMap::new(), now + LINE_INTERVAL);
-        Self { stage, round: round.max(1), begun_at: now, ask_at: now, line_at, inventories }
+        Self {
+            stage,
+            round: round.max(1),
+            begun_at: now,
+            ask_at: now,
+            asked: 0,
+            line_at,
+            inventories,
+        }
     }
 
     pub(super) fn is_open(&self) -> bool {

@@ -8,13 +8,14 @@ use sunstar_placement::{FIRST_EPOCH, META, Master, Planner, Seat, ShardMap, Supe
 
 use super::inventories::Reconciler;
 use crate::admin::Asker;
+use crate::backoff::Backoff;
 use crate::host::Host;
 use crate::messages::master::{GroupProgress, PlacementOperation};
 use crate::peers::Peers;
 use crate::state::clients::proposed::Proposed;
 
-/// How often the map is resent to a node that has not confirmed it.
-const TELL_EVERY: Micros = Micros::from_millis(200);
+/// The pauses before the map is resent to a node that has not confirmed it.
+const RESENDS: Backoff = Backoff::from_millis(200, 1_600);
 
 /// How long, and how many, manual changes of groups are remembered with their authors.
 const ATTRIBUTION_TIME: Micros = Micros::from_secs(3_600);
@@ -28,9 +29,9 @@ pub(super) struct Leader {
     /// Each group's progress, as its leader last reported it. Forgotten with the leadership of
     /// group 0.
     pub(super) progress: BTreeMap<GroupId, GroupProgress>,
-    /// The epoch of the last map sent to each node, and when. Forgotten with the leadership of
-    /// group 0, and when the node comes up or its link was lost.
-    pub(super) told: VecMap<NodeId, (u64, Time)>,
+    /// The epoch of the last map sent to each node, when, and how often it was resent. Forgotten with
+    /// the leadership of group 0, and when the node comes up or its link was lost.
+    told: VecMap<NodeId, (u64, Time, u32)>,
     /// The epoch of the map that each node has confirmed. Forgotten like `told`.
     known: VecMap<NodeId, u64>,
     /// When the map is resent to the nodes that have not confirmed it.
@@ -123,11 +124,19 @@ impl Leader {
         let mut nodes = if self.tells_maps() { peers.nodes() } else { Vec::new() };
         nodes.retain(|node| self.known.get(node).is_none_or(|known| *known < epoch));
         if !nodes.is_empty() {
-            self.tell_at = Some(now + TELL_EVERY);
+            self.tell_at = Some(now + RESENDS.first);
         }
-        let due = |&(told, at): &(u64, Time)| told < epoch || at + TELL_EVERY <= now;
+        let due = |&(told, at, repeats): &(u64, Time, u32)| {
+            told < epoch || at + RESENDS.after(repeats) <= now
+        };
         nodes.retain(|node| self.told.get(node).is_none_or(due));
         nodes
+    }
+
+    /// Notes that the map of `epoch` was sent to a node.
+    pub(super) fn note_told(&mut self, node: NodeId, epoch: u64, now: Time) {
+        let before = self.told.get(&node).filter(|it| it.0 == epoch);
+        self.told.insert(node, (epoch, now, before.map_or(0, |it| it.2.saturating_add(1))));
     }
 
     /// Whether every group of the first start has reported that it began its first epoch.

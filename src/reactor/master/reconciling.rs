@@ -24,13 +24,14 @@
 //! # Deliberately absent
 //! No group is given up for being silent: it may hold the newest copy of any slot. Only the operator can abandon one.
 
-use sunstar_base::{AlignedBuf, GroupId, Index, Micros, NodeId, Time, WallTime};
+use sunstar_base::{AlignedBuf, GroupId, Index, NodeId, Time, WallTime};
 use sunstar_placement::{Losses, META, Master, Reconciliation, ShardMap};
 use sunstar_wire::movement::{Message, Order, Return};
 
 use super::Placement;
 use super::inventories::{LINE_INTERVAL, Outcome, Reconciler, Stage, runs_of};
 use super::torn::Torn;
+use crate::backoff::Backoff;
 use crate::convert::map::encode_map;
 use crate::core::Core;
 use crate::host::Host;
@@ -38,8 +39,8 @@ use crate::movement::Movement;
 use crate::movement::paths::By;
 use crate::state::master::Decision;
 
-/// How often the groups that have not answered are asked again.
-const ASK_EVERY: Micros = Micros::from_millis(100);
+/// The pauses before the groups that have not answered are asked again.
+const ASKS: Backoff = Backoff::from_millis(100, 800);
 
 /// Epochs that a recovered shard master skips if a node is not heard, so that no map of that node's is newer.
 const EPOCHS_SKIPPED: u64 = 1_000;
@@ -188,7 +189,7 @@ impl Placement {
             && (nodes.is_empty() || !reconciler.is_within_timeout(now))
             && reconciler.inventories.values().all(|it| it.map_epoch <= map.epoch);
         if is_complete && matches!(reconciler.stage, Stage::RollCall) {
-            (reconciler.stage, reconciler.ask_at) = (Stage::Count, now);
+            (reconciler.stage, reconciler.ask_at, reconciler.asked) = (Stage::Count, now, 0);
             // Otherwise a late message began it, and no group is halted.
             return is_suspect || reconciler.inventories.values().any(|it| it.halt > Index::ZERO);
         }
@@ -197,7 +198,8 @@ impl Placement {
             propose_outcome(host, now, (i, master), reconciler, (&map, skipped), abandoned);
         }
         if now >= reconciler.ask_at {
-            reconciler.ask_at = now + ASK_EVERY;
+            reconciler.ask_at = now + ASKS.after(reconciler.asked);
+            reconciler.asked = reconciler.asked.saturating_add(1);
             let round = if matches!(reconciler.stage, Stage::Count) { reconciler.round } else { 0 };
             for &group in &groups {
                 tell_group(host, movement, now, group, By::Any, &Message::Census { round });

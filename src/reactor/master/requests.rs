@@ -248,7 +248,7 @@ impl Placement {
         for node in nodes {
             let body = PeerBody::Map { epoch, body: &bytes };
             if host.core.peers.send_body(node, META, Term(0), &body) {
-                self.leader.told.insert(node, (epoch, now));
+                self.leader.note_told(node, epoch, now);
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::cell::LazyCell;
 
 use sunstar_base::settings::ClusterSettings;
-use sunstar_base::{CoreId, Micros, NodeId, Term, Time, UserTable};
+use sunstar_base::{CoreId, NodeId, Term, Time, UserTable};
 use sunstar_placement::{GroupInfo, META};
 use sunstar_raft::Configuration;
 use sunstar_wire::peer::{PeerBody, UsersMessage};
@@ -11,13 +11,15 @@ use sunstar_wire::pubsub::Notifications;
 
 use super::state::{Progress, Users};
 use crate::admin::Administration;
+use crate::backoff::Backoff;
 use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend, Effects};
 use crate::host::Host;
 use crate::messages::users::UsersUpdate;
 use crate::planted::{PlantedBug, is_planted};
 
-const ASK_EVERY: Micros = Micros::from_millis(200);
+/// The pauses before a node that has not answered is asked again.
+const ASKS: Backoff = Backoff::from_millis(200, 800);
 
 impl Users {
     /// Adopts the table of users that was on the disk at the start.
@@ -111,6 +113,12 @@ impl Users {
         if !self.is_stale && !is_due && self.revision == revision {
             return;
         }
+        if self.is_stale {
+            // A node serves no keys while it waits here, so any news ends the backing off.
+            (self.repeats, self.ask_at) = (0, self.ask_at.map(|at| at.min(now + ASKS.first)));
+        } else if is_due {
+            self.repeats = self.repeats.saturating_add(1);
+        }
         (self.is_stale, self.revision) = (false, revision);
         if host.core.config.core == CoreId(0) {
             self.review_contact(host);
@@ -172,7 +180,7 @@ impl Users {
             None => !self.has_quorum || awaited > 0,
         });
         let waits = !nodes.is_empty() || awaited > 0;
-        self.ask_at = waits.then(|| self.ask_at.unwrap_or(now + ASK_EVERY));
+        self.ask_at = waits.then(|| self.ask_at.unwrap_or(now + ASKS.after(self.repeats)));
         for node in nodes.into_iter().filter(|_| is_due) {
             self.send(core, node, true, false);
         }

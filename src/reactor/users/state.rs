@@ -34,6 +34,8 @@ pub(crate) struct Users {
     pub(super) revision: u64,
     /// When unanswered questions are repeated.
     pub(super) ask_at: Option<Time>,
+    /// How often they were repeated since anything changed.
+    pub(super) repeats: u32,
     /// The changes that are in group 0's log and not applied yet.
     pub(super) proposed: Proposed<Asker>,
     /// Changes that were applied, and are answered once they have spread.

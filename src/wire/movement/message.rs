@@ -61,6 +61,13 @@ pub enum Message<'a> {
         /// program, which does not say.
         room: u64,
     },
+    /// To the new owner: the slot waits for its turn, which an `Offer` announces.
+    Queued {
+        /// In which epoch.
+        epoch: u64,
+        /// The slot.
+        slot: Slot,
+    },
     /// To the new owner: before more of the slot can come, there has to be room for so much.
     RoomWanted {
         /// In which epoch.
@@ -192,6 +199,10 @@ impl Message<'_> {
             Message::Pull { epoch, group, slot, arrival: name, next, room } => {
                 Fields { kind: Kind::Pull, epoch, group, slot, name, next, room, ..none }
             }
+            // Older programs take it for a request of no room, which asks nothing of them.
+            Message::Queued { epoch, slot } => {
+                Fields { kind: Kind::RoomWanted, epoch, slot, ..none }
+            }
             Message::RoomWanted { epoch, slot, arrival: name, bytes: room } => {
                 Fields { kind: Kind::RoomWanted, epoch, slot, name, room, ..none }
             }
@@ -265,6 +276,7 @@ pub fn parse_message<'a>(frame: &Frame<'a>) -> Result<Option<Message<'a>>, WireE
             Message::Transition { epoch, gained, lost }
         }
         Kind::Pull => Message::Pull { epoch, group, slot, arrival: name, next, room: step.room() },
+        Kind::RoomWanted if step.room() == 0 => Message::Queued { epoch, slot },
         Kind::RoomWanted => Message::RoomWanted { epoch, slot, arrival: name, bytes: step.room() },
         Kind::PieceSent => Message::PieceSent { epoch, slot, arrival: name, bytes: data },
         Kind::ArrivalUnknown => Message::ArrivalUnknown { epoch, slot, arrival: name },

@@ -13,6 +13,10 @@ use super::legs::Leg;
 use super::pull::RETRY_AFTER;
 use super::state::{Verdict, runs_of};
 use super::view::View;
+use crate::backoff::Backoff;
+
+/// The pauses between the attempts to begin an epoch.
+const ADVANCES: Backoff = Backoff::from_millis(100, 800);
 
 impl Moves {
     /// Takes the next steps in moving the group's slots, and returns their effects.
@@ -33,7 +37,7 @@ impl Moves {
         self.gaining.go_on(view, now, &mut effects);
         self.giving.go_on(view, now, &mut effects);
         if view.skips_epochs() {
-            self.offers.go_on(view, map, now, &mut effects);
+            self.offers.go_on(view, map, &self.giving, now, &mut effects);
         }
         if view.slots.epoch() < newest && (view.skips_epochs() || view.slots.is_done()) {
             self.advance(view, map, now, &mut effects);
@@ -69,12 +73,12 @@ impl Moves {
             }
             Message::Offer { epoch, group, slots } => {
                 view.expect((group, epoch), &slots, &mut effects);
-                if self.gaining.offered(group, &slots) {
-                    self.gaining.go_on(view, now, &mut effects);
-                }
+                self.gaining.offered(group, &slots, now);
+                self.gaining.go_on(view, now, &mut effects);
             }
+            Message::Queued { slot, .. } => self.gaining.queued(slot, now),
             Message::PieceSent { epoch, bytes, .. } => {
-                self.gaining.piece(view, epoch, bytes, &mut effects);
+                self.gaining.piece(view, epoch, bytes, now, &mut effects);
             }
             Message::RoomWanted { slot, arrival, bytes, .. } => {
                 self.gaining.room_wanted(view, (slot, arrival, bytes), now, &mut effects);
@@ -106,8 +110,8 @@ impl Moves {
     /// Has the group begin a later epoch, and tries again until it has.
     fn advance(&mut self, view: View<'_>, map: &ShardMap, now: Time, effects: &mut MoveEffects) {
         let present = view.slots.epoch();
-        let tried = self.advanced.filter(|&(epoch, _)| epoch == present);
-        let again = tried.map(|(_, at)| at + RETRY_AFTER);
+        let tried = self.advanced.filter(|&(epoch, ..)| epoch == present);
+        let again = tried.map(|(_, at, _)| at);
         if let Some(again) = again.filter(|&again| now < again) {
             return effects.wake(again);
         }
@@ -116,7 +120,8 @@ impl Moves {
         if view.in_flight && (again.is_some() || !view.skips_epochs()) {
             return;
         }
-        self.advanced = Some((present, now));
+        let tries = tried.map_or(0, |(.., tries)| tries);
+        self.advanced = Some((present, now + ADVANCES.after(tries), tries.saturating_add(1)));
         if !view.skips_epochs() {
             view.begin_next_epoch(map, again.is_some(), effects);
         } else if let Some(order) = view.adoption(map) {

@@ -6,8 +6,8 @@
 //! ```
 //!
 //! The leader asks for the piece that the state says is missing, so nothing here need outlive it:
-//! the next leader asks again. So does this one if there is no answer for a while, and then by all
-//! paths (`paths`).
+//! the next leader asks again. So does this one if there is no answer for a while (`source`), unless the
+//! old owner has queued the slot (`turns`).
 //!
 //! A slot is asked for only once it has been promised room (`room`), and the old owner freezes no
 //! slot without that. A slot that is frozen already, even for an earlier leader, is fetched at once
@@ -23,8 +23,9 @@ use sunstar_wire::movement::{Message, Order};
 
 use super::effects::MoveEffects;
 use super::pace::SmallPieces;
-use super::pull::{Pull, Step};
+use super::pull::{Pull, RETRY_AFTER, Step};
 use super::room::Room;
+use super::source::Source;
 use super::state::{NOBODY, Verdict, runs_of, slots_of};
 use super::view::View;
 use crate::planted::{PlantedBug, is_planted};
@@ -37,6 +38,8 @@ const SLOTS_MAX: (usize, usize) = (32, 128);
 pub(crate) struct Gaining {
     /// The slots being fetched: `SLOTS_MAX` at most, and those that are served by nobody.
     pulls: VecMap<Slot, Pull>,
+    /// The groups from which slots were fetched.
+    sources: VecMap<GroupId, Source>,
     small_pieces: SmallPieces,
     /// The last slot whose fetch was begun. The slots after it have their turn next.
     cursor: Slot,
@@ -70,28 +73,39 @@ impl Gaining {
         let mut yielding = Vec::new();
         for (&slot, pull) in &mut self.pulls {
             let SlotState::Arriving(arrival) = view.machine.slot_state(slot) else { continue };
-            go_on(pull, view, (slot, arrival), &mut room, now, effects);
+            let source = self.sources.entry(pull.from).or_default();
+            go_on(pull, source, view, (slot, arrival), &mut room, now, effects);
             if pull.is_overdue() {
                 self.small_pieces.forget();
             }
-            if crowded && pull.is_to_yield() {
+            if crowded && pull.is_to_yield(now) {
                 yielding.push(slot);
                 self.silent.extend(view.skips_epochs().then_some(pull.from));
             }
         }
         for slot in yielding {
+            effects.wake(now + RETRY_AFTER);
             self.pulls.remove(&slot);
         }
     }
 
-    /// Notes that `holder` offers `slots`. Returns whether they would not have been fetched
-    /// otherwise.
-    pub(super) fn offered(&mut self, holder: GroupId, slots: &[SlotRun]) -> bool {
-        let was_silent = self.silent.contains(&holder);
-        if was_silent {
+    /// Notes that `holder` offers `slots`, so that it awaits requests for them.
+    pub(super) fn offered(&mut self, holder: GroupId, slots: &[SlotRun], now: Time) {
+        self.sources.entry(holder).or_default().heard(now);
+        for slot in slots_of(slots) {
+            self.pulls.get_mut(&slot).into_iter().for_each(Pull::invited);
+        }
+        if self.silent.contains(&holder) {
             self.offered.extend(slots_of(slots));
         }
-        was_silent
+    }
+
+    /// Notes that the old owner has queued the request for a slot.
+    pub(super) fn queued(&mut self, slot: Slot, now: Time) {
+        if let Some(pull) = self.pulls.get_mut(&slot) {
+            self.sources.entry(pull.from).or_default().heard(now);
+            pull.queued();
+        }
     }
 
     /// Takes a piece of a slot, sent for a handover of `epoch`, and proposes it if it is the one
@@ -101,6 +115,7 @@ impl Gaining {
         view: View<'_>,
         epoch: u64,
         bytes: &[u8],
+        now: Time,
         effects: &mut MoveEffects,
     ) {
         let Ok(PiecePlace { slot, arrival, number, completes, is_final }) = PiecePlace::of(bytes)
@@ -112,6 +127,9 @@ impl Gaining {
         if !view.slots.accepts(slot, epoch) || !pull.comes((arrival, number), bytes.len() as u64) {
             return;
         }
+        let source = self.sources.entry(pull.from).or_default();
+        source.heard(now);
+        source.answered(now.since(pull.asked_at));
         if !pull.is_overdue() {
             self.small_pieces.note(bytes.len());
         }
@@ -135,8 +153,10 @@ impl Gaining {
         let SlotState::Arriving(present) = view.machine.slot_state(slot) else { return };
         let Some(pull) = self.pulls.get_mut(&slot) else { return };
         let mut room = view.resources.room;
+        let source = self.sources.entry(pull.from).or_default();
+        source.heard(now);
         if present.since == arrival && pull.is_promised_more(bytes, &mut room) {
-            go_on(pull, view, (slot, present), &mut room, now, effects);
+            go_on(pull, source, view, (slot, present), &mut room, now, effects);
         }
     }
 
@@ -169,12 +189,12 @@ impl Gaining {
         for slot in slots_of(slots) {
             let SlotState::Arriving(arrival) = view.machine.slot_state(slot) else { continue };
             let from = view.slots.source_of(slot).expect("what arrives comes from somewhere");
-            let is_new = !self.pulls.contains_key(&slot);
             let pull = self.pulls.entry(slot).or_insert_with(|| Pull::new(from));
             pull.frozen = true;
-            if is_new {
-                go_on(pull, view, (slot, arrival), &mut Room::default(), now, effects);
-            }
+            pull.invited();
+            let source = self.sources.entry(pull.from).or_default();
+            source.heard(now);
+            go_on(pull, source, view, (slot, arrival), &mut Room::default(), now, effects);
         }
     }
 
@@ -257,6 +277,7 @@ pub(super) fn tell_verdicts(
 /// Takes the next step in fetching one slot.
 fn go_on(
     pull: &mut Pull,
+    source: &mut Source,
     view: View<'_>,
     (slot, arrival): (Slot, Arrival),
     room: &mut Room,
@@ -264,7 +285,7 @@ fn go_on(
     effects: &mut MoveEffects,
 ) {
     let (epoch, group, next) = (view.slots.epoch(), view.group, arrival.next);
-    match pull.step(view, arrival, room, now, effects) {
+    match pull.step(view, arrival, room, source, now, effects) {
         Step::Wait => {}
         Step::Ask { again, room } => {
             let arrival = arrival.since;

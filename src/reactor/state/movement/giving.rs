@@ -13,7 +13,8 @@
 //! anew.
 //!
 //! Clients of both groups are served meanwhile, and every piece goes through a log. So slots are
-//! copied at a `pace` that those clients can bear. Only a frozen slot waits for nothing.
+//! copied at a `pace` that those clients can bear, and new owners take `turns`. Only a frozen slot
+//! waits for nothing.
 //!
 //! Each request says how much room the new owner has, and it is told if it needs more. A round
 //! begins when there is room for what the slot has grown by: the rest replaces what has arrived.
@@ -28,11 +29,13 @@ use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Message, Order};
 
 use super::effects::MoveEffects;
+use super::frozen::FrozenSlots;
 use super::legs::Leg;
 use super::pace::{Pace, SmallPieces};
 use super::pull::RETRY_AFTER;
 use super::room::FIRST_MAX;
 use super::state::{runs_of, slots_of};
+use super::turns::Turns;
 use super::view::{Resources, View};
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::memory::cost::{Cost, Holder, READ_WITHIN};
@@ -48,12 +51,8 @@ const EXPORTS_MAX: (usize, usize) = (64, 512);
 /// How long an export is kept without a request for its pieces.
 const KEPT_FOR: Micros = Micros::from_secs(5);
 
-/// How often the new owners are asked whether they serve the slots that are frozen here.
-const ASK_EVERY: Micros = Micros::from_millis(200);
-
-/// How many questions about frozen slots may go unanswered before other nodes are asked who leads
-/// the new owner.
-const ASKS_TO_INQUIRE: u32 = 5;
+/// How long an export that waits for its new owner keeps other slots from their turn.
+const IDLE_AFTER: Micros = Micros::from_secs(1);
 
 /// What a leader knows of the slots on their way out.
 #[derive(Default)]
@@ -62,10 +61,10 @@ pub(crate) struct Giving {
     exports: VecMap<Slot, Export>,
     pace: Pace,
     small_pieces: SmallPieces,
-    /// When the new owners were last asked about the frozen slots.
-    asked_at: Option<Time>,
-    /// How often the new owners were asked since the last time that no slot was frozen.
-    asked: u32,
+    turns: Turns,
+    /// The epoch that the slots in `turns` were requested by.
+    turns_epoch: u64,
+    frozen: FrozenSlots,
     /// Slots whose exports were dropped for their cost.
     dropped: BTreeSet<Slot>,
 }
@@ -134,21 +133,28 @@ enum Answer {
 }
 
 impl Giving {
-    /// Sends the pieces that had to wait, drops exports that are no longer requested, and asks the
-    /// new owners about frozen slots.
+    /// Sends the pieces that had to wait, drops exports that are no longer requested, grants turns, and
+    /// asks the new owners about frozen slots.
     pub(super) fn go_on(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
         self.exports.retain(|slot, export| {
             export.is_current(view, *slot) && now < export.used_at + KEPT_FOR
         });
-        self.pace.retain(|slot| self.exports.contains_key(slot));
+        self.pace.retain(now, |slot| self.exports.contains_key(slot));
         let waiting = self.exports.iter().filter(|(_, export)| export.wanted.is_some());
-        for slot in waiting.map(|(slot, _)| *slot).collect::<Vec<_>>() {
+        let oldest_first: BTreeSet<_> = waiting.map(|(slot, it)| (it.sent_at, *slot)).collect();
+        for (_, slot) in oldest_first {
             self.answer(view, slot, now, effects);
         }
         if let Some(oldest) = self.exports.values().map(|export| export.used_at).min() {
             effects.wake(oldest + KEPT_FOR);
         }
-        self.ask(view, now, effects);
+        self.grant_turns(view, now, effects);
+        if is_planted(PlantedBug::DropsBeforeTaken) {
+            let moving = view.machine.moving_slots();
+            let slots = runs_of(moving.filter_map(|(it, _)| Some((it, view.slots.target_of(it)?))));
+            return self.taken(view, view.slots.epoch(), &slots, now, effects);
+        }
+        self.frozen.go_on(view, now, effects);
     }
 
     /// Handles a request of the new owner's leader for a piece.
@@ -178,7 +184,13 @@ impl Giving {
         {
             self.exports.remove(&slot);
         }
-        let full = is_served && self.exports.len() >= self.small_pieces.slots_max(EXPORTS_MAX);
+        if is_served && next == 0 && !self.exports.contains_key(&slot) {
+            let free = self.free_places(now);
+            if !self.turns(view).admit(taker.group, slot, free, now) {
+                effects.wake(now + RETRY_AFTER);
+                return effects.send(taker.group, &Message::Queued { epoch: handover.epoch, slot });
+            }
+        }
         match self.exports.get_mut(&slot) {
             Some(export) if export.arrival > arrival => return,
             Some(export) => {
@@ -188,7 +200,6 @@ impl Giving {
                 (export.wanted, export.room, export.used_at) = (Some(next), room, now);
             }
             None if next > 0 => return Self::say_unknown(view, (slot, arrival), effects),
-            None if full => return,
             None => {
                 let export = Export {
                     taker: taker.group,
@@ -311,42 +322,39 @@ impl Giving {
         export.wanted = None;
     }
 
-    /// Asks the new owners what became of the frozen slots. That a slot is being fetched proves
-    /// nothing, since its pieces may be refused.
-    fn ask(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
-        let moving = view.machine.moving_slots();
-        let frozen = moving.filter(|(_, state)| matches!(state, SlotState::Frozen { .. }));
-        let mut frozen = frozen.map(|(slot, _)| slot).peekable();
-        if frozen.peek().is_none() {
-            (self.asked_at, self.asked) = (None, 0);
-            return;
+    /// Tells the new owners whose turn has come.
+    fn grant_turns(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
+        let (epoch, group, free) = (view.slots.epoch(), view.group, self.free_places(now));
+        while let Some((taker, slots)) = self.turns(view).grant(free, now) {
+            let served = slots.into_iter().filter(|&it| view.machine.served_slots().contains(it));
+            let slots = runs_of(served.map(|slot| (slot, group)));
+            effects.send(taker, &Message::Offer { epoch, group, slots });
         }
-        if is_planted(PlantedBug::DropsBeforeTaken) {
-            let frozen: Vec<(Slot, GroupId)> =
-                frozen.filter_map(|slot| Some((slot, view.slots.target_of(slot)?))).collect();
-            return self.taken(view, view.slots.epoch(), &runs_of(frozen), now, effects);
+        if self.turns.has_waiting() {
+            // Places also become free as time passes.
+            effects.wake(now + RETRY_AFTER);
         }
-        let asked_at = *self.asked_at.get_or_insert(now);
-        if now < asked_at + ASK_EVERY {
-            return effects.wake(asked_at + ASK_EVERY);
+    }
+
+    /// The queue of the present epoch. Another epoch may have other owners, and offers its slots anew.
+    fn turns(&mut self, view: View<'_>) -> &mut Turns {
+        if std::mem::replace(&mut self.turns_epoch, view.slots.epoch()) != view.slots.epoch() {
+            self.turns = Turns::default();
         }
-        self.asked_at = Some(now);
-        self.asked = self.asked.saturating_add(1);
-        effects.wake(now + ASK_EVERY);
-        let mut by_freeze: VecMap<(GroupId, u64), Vec<(Slot, GroupId)>> = VecMap::new();
-        for slot in frozen {
-            let Leg { group: to, epoch } =
-                handover_of(view, slot).expect("it is frozen for somebody");
-            by_freeze.entry((to, epoch)).or_default().push((slot, to));
-        }
-        for ((to, epoch), slots) in by_freeze {
-            let (group, slots) = (view.group, runs_of(slots));
-            let message = Message::TakenAsked { epoch, group, slots };
-            effects.send_or_resend(to, &message, self.asked > 1);
-            if self.asked.is_multiple_of(ASKS_TO_INQUIRE) {
-                effects.inquire(to);
-            }
-        }
+        &mut self.turns
+    }
+
+    /// How many more slots may be exported. An owner that is down or has no room must not hold up the others.
+    fn free_places(&self, now: Time) -> usize {
+        let is_active = |it: &&Export| it.wanted.is_some() || now < it.sent_at + IDLE_AFTER;
+        let active = self.exports.values().filter(is_active).count();
+        self.small_pieces.slots_max(EXPORTS_MAX).saturating_sub(active)
+    }
+
+    /// Whether `taker` is fetching a slot or waits for its turn, so that it needs no offer of it.
+    pub(super) fn is_requested(&self, taker: GroupId, slot: Slot, now: Time) -> bool {
+        self.exports.get(&slot).is_some_and(|it| it.taker == taker && now < it.used_at + IDLE_AFTER)
+            || self.turns.knows(taker, slot, now)
     }
 
     fn say_unknown(view: View<'_>, (slot, arrival): (Slot, Index), effects: &mut MoveEffects) {

@@ -1,6 +1,6 @@
 //! How the leader of a group reports to a reconciliation, until the group's `halt` is settled.
 
-use sunstar_base::{Index, Micros, Slot, Time};
+use sunstar_base::{Index, Slot, Time};
 use sunstar_kv::SlotState;
 use sunstar_placement::{Held, Holding, Inventory, META};
 use sunstar_wire::movement::{Award, Message, Order, Return};
@@ -8,24 +8,27 @@ use sunstar_wire::movement::{Award, Message, Order, Return};
 use super::effects::MoveEffects;
 use super::halt::Halt;
 use super::view::View;
+use crate::backoff::Backoff;
 
-/// How often a halted group reports.
-const REPORT_EVERY: Micros = Micros::from_millis(200);
+/// The pauses between the reports of one halt.
+const PAUSES: Backoff = Backoff::from_millis(200, 1_600);
 
-/// The halt that a group's leader last reported, and when.
+/// The halt that a group's leader last reported, when it reports again, and how often it has.
 #[derive(Debug, Default)]
-pub(super) struct HaltReporter(Option<(Index, Time)>);
+pub(super) struct HaltReporter(Option<(Index, Time, u32)>);
 
 impl HaltReporter {
     /// Reports a new halt at once, and an old one now and then.
     pub(super) fn go_on(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
         let name = view.slots.halt().map_or(Index::ZERO, |halt| halt.since);
-        let last = self.0.filter(|&(told, _)| told == name);
-        if let Some(due) = last.map(|(_, at)| at + REPORT_EVERY).filter(|&due| now < due) {
+        let last = self.0.filter(|&(told, ..)| told == name);
+        if let Some(due) = last.map(|(_, due, _)| due).filter(|&due| now < due) {
             return effects.wake(due);
         }
-        self.0 = Some((name, now));
-        effects.wake(now + REPORT_EVERY);
+        let count = last.map_or(0, |(.., count)| count);
+        let due = now + PAUSES.after(count);
+        self.0 = Some((name, due, count.saturating_add(1)));
+        effects.wake(due);
         match view.slots.early_recovery() {
             Some(_) if view.in_flight || !view.machine.rules().reconciles() => {}
             Some(groups) => {

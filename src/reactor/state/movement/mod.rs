@@ -4,6 +4,7 @@
 
 pub(crate) mod deciding;
 pub(crate) mod effects;
+mod frozen;
 mod gaining;
 mod giving;
 mod halt;
@@ -15,7 +16,9 @@ mod pace;
 mod pull;
 pub(crate) mod report;
 pub(crate) mod room;
+mod source;
 pub(crate) mod state;
+mod turns;
 pub(crate) mod view;
 
 use sunstar_base::collections::VecMap;
@@ -44,9 +47,9 @@ pub(crate) struct Moves {
     halt_reporter: HaltReporter,
     /// Members whose disks are full, and when they said so first and last.
     pub full: VecMap<NodeId, (Time, Time)>,
-    /// The group's epoch when the leader last tried to begin a later one, and the time of that
-    /// attempt.
-    advanced: Option<(u64, Time)>,
+    /// The group's epoch when the leader last tried to begin a later one, when it tries again,
+    /// and how often it has tried.
+    advanced: Option<(u64, Time, u32)>,
     pub report: Report,
 }
 

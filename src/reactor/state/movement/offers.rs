@@ -4,20 +4,25 @@
 //! some group skipped epochs. Only the group that has the slot knows for sure. So it offers the
 //! slot until that is gone, even while its own log takes no entry.
 
-use sunstar_base::collections::VecMap;
+use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{GroupId, Micros, Slot, Time};
 use sunstar_placement::ShardMap;
 use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Message, Order};
 
 use super::effects::MoveEffects;
+use super::giving::Giving;
 use super::pull::RETRY_AFTER;
 use super::state::{NOBODY, runs_of, slots_of};
 use super::view::View;
+use crate::backoff::Backoff;
 use crate::planted::{PlantedBug, is_planted};
 
-/// How often the pause between two offers doubles, starting from `RETRY_AFTER`.
-const DOUBLINGS_MAX: u32 = 3;
+/// The pauses between two rounds of offers.
+const PAUSES: Backoff = Backoff::from_millis(100, 800);
+
+/// A pause is at least this long for each owner that the round has gone to.
+const PAUSE_PER_OWNER: Micros = Micros::from_millis(5);
 
 /// The schedule on which a leader offers slots to their new owners.
 #[derive(Debug, Default)]
@@ -31,11 +36,12 @@ pub(super) struct Offers {
 }
 
 impl Offers {
-    /// Tells the owners by `map` which of their slots are served here.
+    /// Tells the owners by `map` which of their slots are served here, unless they have requested those.
     pub(super) fn go_on(
         &mut self,
         view: View<'_>,
         map: &ShardMap,
+        giving: &Giving,
         now: Time,
         effects: &mut MoveEffects,
     ) {
@@ -51,19 +57,26 @@ impl Offers {
         }
         if now >= self.next_at {
             let mut by_owner: VecMap<GroupId, Vec<(Slot, GroupId)>> = VecMap::new();
+            let mut heard = VecSet::new();
             let served = view.machine.served_slots().iter();
             for slot in served.filter(|&slot| map.group_of(slot) != view.group) {
-                by_owner.entry(map.group_of(slot)).or_default().push((slot, view.group));
+                let owner = map.group_of(slot);
+                if giving.is_requested(owner, slot, now) {
+                    heard.insert(owner);
+                } else {
+                    by_owner.entry(owner).or_default().push((slot, view.group));
+                }
             }
+            let least = Micros(PAUSE_PER_OWNER.0 * by_owner.len() as u64);
             for (owner, slots) in by_owner {
                 let (epoch, group, slots) = (map.epoch, view.group, runs_of(slots));
                 effects.send_or_resend(
                     owner,
                     &Message::Offer { epoch, group, slots },
-                    self.count > 0,
+                    self.count > 0 && !heard.contains(&owner),
                 );
             }
-            self.next_at = now + Micros(RETRY_AFTER.0 << self.count.min(DOUBLINGS_MAX));
+            self.next_at = now + PAUSES.after(self.count).max(least);
             self.count = self.count.saturating_add(1);
         }
         effects.wake(self.next_at);

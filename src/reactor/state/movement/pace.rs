@@ -2,7 +2,8 @@
 //!
 //! A piece passes the same cores, links and disks as the commands of both groups' clients. So the time by which its
 //! acknowledgement is later than the fastest one is what those clients wait too. The bytes in flight may grow while that
-//! delay is small, and are halved when it is not. A minimum rate ends the move however busy the cluster is.
+//! delay is small, and are halved when it is not. A minimum rate ends the move however busy the cluster is, but it
+//! keeps only a few pieces in flight: a link or a disk may be slower than that rate.
 //!
 //! Source: LEDBAT, RFC 6817, section 2.
 
@@ -12,6 +13,12 @@ use sunstar_base::{GroupId, Micros, Slot, Time};
 
 /// Bytes that may be sent per second whatever the delay.
 const BYTES_PER_SECOND_MIN: u64 = 16 << 20;
+
+/// The most bytes that the minimum rate keeps in flight.
+const MINIMUM_IN_FLIGHT_MAX: u64 = 384 << 10;
+
+/// A piece that is not acknowledged for so long counts as lost, so that an owner that is down holds up no other.
+const LOST_AFTER: Micros = Micros::from_secs(1);
 
 /// How long the minimum rate can be saved up: a core's timers are coarse, and its turns may be
 /// long.
@@ -49,6 +56,9 @@ pub(super) struct Pace {
 impl Pace {
     /// Until when nothing more may be sent, unless an acknowledgement comes first.
     pub(super) fn blocked_until(&self, now: Time) -> Option<Time> {
+        if self.in_flight >= self.window.max(MINIMUM_IN_FLIGHT_MAX) {
+            return Some(now + SAVED_MAX);
+        }
         (self.in_flight >= self.window && now < self.free_at).then_some(self.free_at)
     }
 
@@ -93,9 +103,10 @@ impl Pace {
         }
     }
 
-    /// Forgets the pieces of slots that no longer move.
-    pub(super) fn retain(&mut self, moves: impl Fn(&Slot) -> bool) {
-        self.flights.retain(|slot, _| moves(slot));
+    /// Forgets the pieces of slots that no longer move, and those that are lost.
+    pub(super) fn retain(&mut self, now: Time, moves: impl Fn(&Slot) -> bool) {
+        self.flights
+            .retain(|slot, (_, at)| moves(slot) && at.is_none_or(|at| now < at + LOST_AFTER));
         self.in_flight = self.flights.values().map(|flight| flight.0).sum();
     }
 
@@ -117,8 +128,8 @@ impl SmallPieces {
         self.0 = if bytes <= SMALL_PIECE_BYTES { self.0 + 1 } else { self.0 / 2 };
     }
 
-    /// Falls back to the limit for large slots, because a piece is overdue. Overdue pieces are
-    /// requested again and again, so many slots in flight would swamp a slow core.
+    /// Falls back to the limit for large slots, because a piece is overdue. Many slots in
+    /// flight would swamp a slow core.
     pub(super) const fn forget(&mut self) {
         self.0 = 0;
     }
@@ -166,6 +177,12 @@ mod tests {
             let (sent, longest) = send_through(capacity, |_| 0);
             assert!(sent > capacity * 2 / 3 && longest.0 < 5_000, "{sent} MiB, {longest:?}");
         }
+    }
+
+    #[test]
+    fn no_long_queue_forms_before_a_link_that_is_slower_than_the_minimum_rate() {
+        let (sent, longest) = send_through(4, |_| 0);
+        assert!(sent == 4 && longest < Micros::from_millis(100), "{sent} MiB, {longest:?}");
     }
 
     #[test]

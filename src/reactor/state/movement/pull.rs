@@ -6,19 +6,23 @@ use sunstar_kv::Arrival;
 
 use super::effects::MoveEffects;
 use super::room::{FIRST_MAX, Room};
+use super::source::Source;
 use super::view::View;
+use crate::backoff::Backoff;
 use crate::planted::{PlantedBug, is_planted};
 
-/// How long a leader waits for an answer, or for a piece to pass through its log, before it asks
-/// again.
+/// How long a leader waits for an order to pass through its log, or for room, before it looks again.
 pub(super) const RETRY_AFTER: Micros = Micros::from_millis(100);
 
-/// How many requests for a piece may go unanswered before other nodes are asked who leads the old
-/// and the new owner.
-const TRIES_TO_INQUIRE: u32 = 5;
+/// The pauses between the requests for a queued slot. They only make up for an old owner that has forgotten its queue and
+/// whose offers are lost.
+const WHILE_QUEUED: Backoff = Backoff::from_millis(4_000, 16_000);
 
-/// How many requests for a piece may go unanswered before its slot yields its turn to others.
-const TRIES_TO_YIELD: u32 = 10;
+/// How many probes may go unanswered before other nodes are asked who leads the old and the new owner.
+const PROBES_TO_INQUIRE: u32 = 3;
+
+/// How long a piece may be overdue before its slot yields its place to others.
+const YIELD_AFTER: Micros = Micros::from_secs(1);
 
 /// How often a logged piece may fail to fit the state before the arrival begins anew.
 const MISFITS_MAX: u32 = 5;
@@ -36,7 +40,11 @@ pub(super) struct Pull {
     /// first request.
     place: Option<(Index, u64)>,
     /// When the piece was last requested.
-    asked_at: Time,
+    pub asked_at: Time,
+    /// Since when the piece has been overdue.
+    overdue_at: Option<Time>,
+    /// Whether the old owner has said that the slot waits for its turn.
+    is_queued: bool,
     /// How often the piece was requested.
     tries: u32,
     /// Whether the piece came, and was proposed.
@@ -60,7 +68,7 @@ pub(super) enum Step {
     Wait,
     /// Request the next piece.
     Ask {
-        /// Whether the piece was requested before without an answer.
+        /// Whether the old owner is silent, so that the request goes by all paths.
         again: bool,
         /// Bytes that there is room for.
         room: u64,
@@ -79,6 +87,8 @@ impl Pull {
             number: None,
             place: None,
             asked_at: Time(0),
+            overdue_at: None,
+            is_queued: false,
             tries: 0,
             came: false,
             misfits: 0,
@@ -99,14 +109,29 @@ impl Pull {
         self.lacking
     }
 
-    /// Whether the slot's piece had to be requested again.
+    /// Whether the slot's piece has not come in time.
     pub(super) const fn is_overdue(&self) -> bool {
-        self.tries > 1
+        self.overdue_at.is_some()
     }
 
-    /// Whether the slot has gone unanswered for long enough to yield its turn.
-    pub(super) const fn is_to_yield(&self) -> bool {
-        self.tries > TRIES_TO_YIELD
+    /// Whether the slot has gone unanswered for long enough to yield its place.
+    pub(super) fn is_to_yield(&self, now: Time) -> bool {
+        self.overdue_at.is_some_and(|at| now >= at + YIELD_AFTER)
+    }
+
+    /// Notes that the old owner has queued the request for the first piece.
+    pub(super) fn queued(&mut self) {
+        if !self.came && self.place.is_some_and(|(_, number)| number == 0) {
+            (self.is_queued, self.overdue_at) = (true, None);
+        }
+    }
+
+    /// Notes that the old owner awaits a request for the slot, which ends its backing off.
+    pub(super) fn invited(&mut self) {
+        if std::mem::take(&mut self.is_queued) {
+            self.place = None;
+        }
+        self.tries = self.tries.min(1);
     }
 
     /// Takes from `room` what the rest of the slot is known to need. Returns whether all of that is
@@ -124,7 +149,7 @@ impl Pull {
     /// they are newly promised: the piece is then to be requested again at once.
     pub(super) fn is_promised_more(&mut self, bytes: u64, room: &mut Room) -> bool {
         let known = self.promised >= bytes;
-        self.wanted = bytes;
+        (self.wanted, self.is_queued) = (bytes, false);
         let news = !known && self.is_promised(room);
         if news {
             self.place = None;
@@ -138,6 +163,7 @@ impl Pull {
         if self.place != Some(place) || std::mem::replace(&mut self.came, true) {
             return false;
         }
+        self.is_queued = false;
         // A round may be longer than announced. It goes on as long as the room that it uses up can
         // be promised again.
         let unforeseen = bytes.saturating_sub(self.wanted);
@@ -153,6 +179,7 @@ impl Pull {
         view: View<'_>,
         arrival: Arrival,
         room: &mut Room,
+        source: &mut Source,
         now: Time,
         effects: &mut MoveEffects,
     ) -> Step {
@@ -169,10 +196,10 @@ impl Pull {
             return Step::Wait;
         }
         let place = (arrival.since, arrival.next);
-        let due = self.asked_at + RETRY_AFTER;
+        let (due, mut probe) = (self.asked_at + self.timeout(source), 0);
         if self.place != Some(place) {
             (self.place, self.tries, self.misfits, self.came) = (Some(place), 0, 0, false);
-            self.landing = 0;
+            (self.landing, self.overdue_at, self.is_queued) = (0, None, false);
         } else if now < due {
             effects.wake(due);
             return Step::Wait;
@@ -181,12 +208,20 @@ impl Pull {
             return Step::Wait;
         } else if self.came {
             self.misfits += 1;
+        } else if !self.is_queued {
+            self.overdue_at.get_or_insert(now);
+            match source.repeat(self.asked_at, now) {
+                Ok(number) => probe = number,
+                Err(probe_at) => {
+                    effects.wake(probe_at);
+                    return Step::Wait;
+                }
+            }
         }
-        let again = self.tries > 0 && !self.came;
-        (self.asked_at, self.came) = (now, false);
-        self.tries += 1;
-        effects.wake(now + RETRY_AFTER);
-        if self.tries.is_multiple_of(TRIES_TO_INQUIRE) {
+        (self.asked_at, self.came, self.is_queued) = (now, false, false);
+        self.tries = self.tries.saturating_add(1);
+        effects.wake(now + self.timeout(source));
+        if probe > 0 && probe.is_multiple_of(PROBES_TO_INQUIRE) {
             effects.inquire(self.from);
             // This announces our own leader to all nodes: answers may have gone to the previous
             // one.
@@ -198,7 +233,14 @@ impl Pull {
             self.came = true;
             Step::Serve
         } else {
-            Step::Ask { again, room: self.promised.max(1) }
+            // Mostly the old owner is only busy, so the first probe for a slot that is served takes the usual path.
+            Step::Ask { again: probe > u32::from(!self.frozen), room: self.promised.max(1) }
         }
+    }
+
+    /// How long the last request is waited for.
+    fn timeout(&self, source: &Source) -> Micros {
+        let repeats = self.tries.saturating_sub(1);
+        if self.is_queued { WHILE_QUEUED.after(repeats) } else { source.timeout(repeats) }
     }
 }

@@ -349,7 +349,8 @@ impl Sendings {
         let silent = |sending: &Sending| now.since(sending.heard_at);
         let lost = self.end(|_, sending| silent(sending) >= SILENCE_MAX);
         for sending in self.in_flight.values_mut() {
-            if silent(sending) >= RESEND_AFTER {
+            // The pauses double, or a slow link would fill up with copies.
+            if (silent(sending).0 / RESEND_AFTER.0).is_power_of_two() {
                 sending.sent = 0;
             }
         }
