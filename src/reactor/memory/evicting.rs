@@ -52,6 +52,10 @@ pub(crate) fn evict(host: &mut Host, now: Time, is_paused: bool) {
 fn review(host: &mut Host, now: Time, is_paused: bool) {
     let core = &mut host.core;
     core.memory.pressure.review_at = None;
+    let evicted = core.outbox.counters().evicted;
+    if evicted > core.memory.pressure.evicted.0 {
+        core.memory.pressure.evicted = (evicted, Some(now));
+    }
     if std::mem::take(&mut core.memory.pressure.is_changed) {
         core.memory.pressure.node_survey.shortfall = None;
         for replica in &mut host.replicas {
@@ -214,6 +218,9 @@ impl Replica {
 
     /// Takes a member's request to evict keys. What other members have asked for counts towards it.
     pub(super) fn take_quota(&mut self, core: &mut Core, now: Time, quota: Quota) {
+        if self.governs() && self.maybe_defer_quota(core, now) {
+            return;
+        }
         let pressure = &mut core.memory.pressure;
         let staying = self.machine.data().bytes.saturating_sub(self.evicting_bytes());
         let bytes = quota.bytes.min(staying.saturating_sub(quota.data));
@@ -239,6 +246,17 @@ impl Replica {
 
     /// The frame of an entry's allowance, while the cluster limits data.
     pub(super) fn limited_allowance(&self, core: &Core, now: Time, asking: &Asking) -> Vec<u8> {
+        if self.defers_eviction(core, now) && self.puts_off_data(core, asking) {
+            let bytes_max =
+                (core.data_limit() + self.counted.data).saturating_sub(core.node_data());
+            let bound = DataBound {
+                bytes_max,
+                counts_lasting: true,
+                counts_expiring: true,
+                is_final: false,
+            };
+            return asking.frame_of(asking.allowance, asking.is_final(), Some(bound));
+        }
         let (pressure, size) = (&core.memory.pressure, self.machine.bytes());
         let (kept, evictable) = (self.counted.data - self.counted.evictable, pressure.evictable());
         let bytes_max =

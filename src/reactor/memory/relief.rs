@@ -4,11 +4,13 @@
 //! off for as long as the slots move, where `--memory` or `maxmemory` would refuse them otherwise. The entries renew the
 //! locks of pipelines meanwhile, because the wait may outlast their lease.
 //!
-//! A slot is in both groups while it moves, so
-//! the nodes that hold both lend it room: else no slot could ever leave a group whose nodes are full.
+//! A cache waits in the same way before it begins to evict. One that evicts already waits for nothing.
+//!
+//! A slot is in both groups while it moves, so the nodes that hold both lend it room: else no slot could ever leave a
+//! group whose nodes are full.
 
 use sunstar_base::{Micros, NodeId, Time};
-use sunstar_placement::ShardMap;
+use sunstar_placement::{Layout, ShardMap};
 
 use super::asking::NEED_STANDS;
 use crate::core::Core;
@@ -32,8 +34,7 @@ impl Replica {
             return;
         }
         let (size, has_spares) = (self.machine.bytes(), self.has_spares(core));
-        let in_transit = self.slots.arriving().len() + self.slots.leaving().len();
-        let moves = in_transit > 0 || self.slots.epoch() < core.map.epoch;
+        let (stage, moves) = (self.stage(core), self.has_moves(core));
         let renews_locks = self.machine.rules().renews_pipeline_locks();
         let asking = self.asking();
         asking.data_shortage.take_if(|it| now.since(it.at) >= NEED_STANDS);
@@ -45,7 +46,7 @@ impl Replica {
         let lacks_data = has_spares && asking.data_shortage.is_some_and(|it| it.is_modest);
         let waits = (lacks_room || lacks_data)
             && core.map.layout.is_automatic()
-            && renew_wait(asking, now, (core.map.epoch, in_transit), moves || has_spares);
+            && renew_wait(asking, now, stage, moves || has_spares);
         if asking.refusal.is_some() {
             asking.awaits_relief = waits && lacks_room;
         }
@@ -58,10 +59,13 @@ impl Replica {
 
     /// Notes that a command has exceeded what `maxmemory` leaves to the group by `excess` bytes.
     pub(super) fn note_data_shortage(&mut self, core: &Core, now: Time, excess: u64) {
+        let (limit, held) = match core.memory.pressure.maxmemory {
+            _ if self.defers_eviction(core, now) => (core.data_limit(), core.node_data()),
+            Some(maxmemory) => (maxmemory, core.node_kept()),
+            None => return,
+        };
         let Some(asking) = self.room.asking.as_deref_mut() else { return };
-        let Some(maxmemory) = core.memory.pressure.maxmemory else { return };
-        let growth = excess.saturating_add(maxmemory.saturating_sub(core.node_kept()));
-        let is_modest = is_modest(growth, maxmemory);
+        let is_modest = is_modest(excess.saturating_add(limit.saturating_sub(held)), limit);
         let awaits_relief = asking.data_shortage.is_some_and(|it| it.awaits_relief);
         asking.data_shortage = Some(DataShortage { at: now, is_modest, awaits_relief });
         asking.note_calm();
@@ -71,6 +75,33 @@ impl Replica {
     /// back, so the first such command is put off wherever slots might move.
     pub(super) fn puts_off_data(&self, core: &Core, asking: &Asking) -> bool {
         asking.data_shortage.map_or_else(|| self.has_spares(core), |it| it.awaits_relief)
+    }
+
+    /// Whether the group evicts nothing for now, because slots are about to leave for spares or are on their way.
+    pub(super) fn defers_eviction(&self, core: &Core, now: Time) -> bool {
+        let pressure = &core.memory.pressure;
+        let Some(asking) = self.room.asking.as_deref() else { return false };
+        let is_gathered = matches!(core.map.layout, Layout::New | Layout::Gathered);
+        pressure.rule.is_some()
+            && pressure.evicted.1.is_none_or(|at| now >= at + COOLDOWN)
+            && self.machine.rules().separates_working_memory()
+            && self.has_spares(core)
+            && now < wait_ends(asking, now, self.stage(core), is_gathered || self.has_moves(core))
+    }
+
+    /// Whether a member's request to evict keys is put off. That begins a wait, which ends unless slots move.
+    pub(super) fn maybe_defer_quota(&mut self, core: &Core, now: Time) -> bool {
+        let stage = self.stage(core);
+        self.defers_eviction(core, now) && renew_wait(self.asking(), now, stage, true)
+    }
+
+    /// See [`Relief::stage`].
+    fn stage(&self, core: &Core) -> (u64, usize) {
+        (core.map.epoch, self.slots.arriving().len() + self.slots.leaving().len())
+    }
+
+    fn has_moves(&self, core: &Core) -> bool {
+        self.slots.is_pending() || self.slots.epoch() < core.map.epoch
     }
 
     /// Whether the cluster spreads slots by itself, and has nodes beside the group's members.
@@ -88,14 +119,15 @@ impl Replica {
     }
 
     /// The members that also hold every group from which slots are being fetched. Empty unless each
-    /// of those moves relieves some node.
+    /// of those moves relieves some node, or is the cluster's own, which later relief would wait for.
     fn lenders(&self, map: &ShardMap) -> Vec<NodeId> {
         let Some(own) = map.group(self.group) else { return Vec::new() };
         let mut lenders =
             self.moves.gaining.sources().next().map_or_else(Vec::new, |_| own.members.clone());
         for source in self.moves.gaining.sources() {
             let members = map.group(source).map_or(&[][..], |it| &it.members);
-            let relieves = members.iter().any(|node| !own.members.contains(node));
+            let relieves = map.layout == Layout::Balanced
+                || members.iter().any(|node| !own.members.contains(node));
             lenders.retain(|node| relieves && members.contains(node));
         }
         lenders
@@ -111,14 +143,17 @@ const fn is_modest(growth: u64, limit: u64) -> bool {
 /// Whether commands go on waiting for slots to move. The wait is renewed at each new `stage` of a
 /// move, if relief `may_come`.
 fn renew_wait(asking: &mut Asking, now: Time, stage: (u64, usize), may_come: bool) -> bool {
-    let last = asking.relief.filter(|it| now < it.lacked_at + COOLDOWN);
-    let until = match last {
+    let until = wait_ends(asking, now, stage, may_come);
+    asking.relief = Some(Relief { stage, until, lacked_at: now });
+    now < until
+}
+
+fn wait_ends(asking: &Asking, now: Time, stage: (u64, usize), may_come: bool) -> Time {
+    match asking.relief.filter(|it| now < it.lacked_at + COOLDOWN) {
         Some(last) if last.stage == stage => last.until,
         // The group's own slots have arrived or left, and those of others may still be leaving the member.
         Some(last) if last.stage.1 > 0 && now < last.until => now + RELIEF_TIMEOUT,
         _ if may_come => now + RELIEF_TIMEOUT,
         _ => now,
-    };
-    asking.relief = Some(Relief { stage, until, lacked_at: now });
-    now < until
+    }
 }

@@ -76,6 +76,35 @@ fn a_write_that_waits_runs_once_there_is_room_and_holds_up_no_delete() {
 }
 
 #[test]
+fn a_cache_waits_once_for_its_spares_before_it_evicts() {
+    for (nodes, waits) in [(4, 1), (3, 0)] {
+        let mut door = gathered(nodes, true, 64 << 20);
+        let client = limited(&mut door, "allkeys-lru");
+        door.pass(100);
+        let evicted = |door: &Door| -> u64 {
+            door.cluster
+                .ids()
+                .into_iter()
+                .map(|id| door.cluster.brief_status(id).evicted_keys)
+                .sum()
+        };
+        let has_waited = |&number: &usize| {
+            door.ask(client, &write(number));
+            door.pass(50);
+            let waits = door.take_replies(client, 1).is_none();
+            if waits {
+                door.pass(3_000);
+                assert_eq!(evicted(&door), 0);
+                assert_eq!(door.await_replies(client, 1), ":20000");
+            }
+            waits
+        };
+        assert_eq!((0..100).filter(has_waited).count(), waits, "{nodes} nodes");
+        assert!(evicted(&door) > 0);
+    }
+}
+
+#[test]
 fn maxmemory_refuses_at_once_where_no_slot_would_move() {
     for (nodes, auto) in [(3, true), (4, false)] {
         let (mut door, client) = at_maxmemory(nodes, auto);

@@ -24,6 +24,8 @@ pub(crate) struct Pressure {
     pub quotas: Vec<Quota>,
     /// The node's evictable bytes that commands were using at the last survey, and until when that counts.
     pub spared: (u64, Time),
+    /// The keys that the core had evicted at the last review, and when that number last rose.
+    pub evicted: (u64, Option<Time>),
     /// The survey of the whole node. Used on core 0 only.
     pub node_survey: NodeSurvey,
 }
