@@ -52,6 +52,8 @@ pub struct NodeConfig {
     pub auto_placement: bool,
     /// Whether a cluster that this node founds evens out bytes and load.
     pub balances: bool,
+    /// The size beyond which the cluster splits a group, if the operator has chosen one.
+    pub group_bytes_max: Option<u64>,
     /// The node's zone: the nodes that may fail together with it. Empty if unknown.
     pub zone: String,
     /// The node's flags for the cluster's placement policy.
@@ -212,6 +214,7 @@ impl Default for NodeConfig {
             groups: 2,
             auto_placement: false,
             balances: false,
+            group_bytes_max: None,
             zone: String::new(),
             policy: Choices::default(),
             version_max: ClusterVersion::NEWEST,

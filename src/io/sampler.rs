@@ -76,6 +76,8 @@ impl Sampler {
             settings: NodeState {
                 zone: config.zone.clone(),
                 flags: config.policy.clone(),
+                cores: config.cores(),
+                group_bytes_max: config.group_bytes_max,
                 ..NodeState::default()
             },
             outlook: None,
@@ -145,9 +147,16 @@ impl Sampling {
     /// Reports this node's state to the shard master. Without an answer the last outlook stays: the
     /// policy seldom changes.
     fn report_state(&mut self, now: Time) -> Option<Chores> {
-        let (NodeState { zone, flags, .. }, backup) =
+        let (NodeState { zone, flags, cores, group_bytes_max, .. }, backup) =
             (self.settings.clone(), self.archiving.work(now));
-        let state = Box::new(NodeState { zone, flags, backup, ..self.monitor.state()? });
+        let state = Box::new(NodeState {
+            zone,
+            flags,
+            cores,
+            group_bytes_max,
+            backup,
+            ..self.monitor.state()?
+        });
         let mut outlook = *self.ask(MasterRequest::State { node: self.node, state })?.outlook?;
         let chores = std::mem::take(&mut outlook.chores);
         self.outlook = Some(Arc::new(outlook));

@@ -12,8 +12,9 @@ use sunstar_base::{GroupId, Micros, NodeId};
 
 use super::admission::Seat;
 use super::check::{Author, check};
+use super::group_size::split_largest;
 use super::room::Share;
-use super::situation::{Proposal, Situation, Weight};
+use super::situation::{PATIENCE, Proposal, Situation, Weight};
 use super::split::{Split, replaced};
 use super::words::{mebibytes, named};
 use crate::{Action, Amendment, Command, GroupInfo, Layout};
@@ -24,9 +25,6 @@ const GAP_MIN: u64 = 256 << 10;
 
 /// The most steps that are logged as one. Planning them holds up the core of the shard master.
 const AT_ONCE_MAX: usize = 64;
-
-/// Three reports.
-pub(super) const PATIENCE: Micros = Micros::from_secs(6);
 
 /// Two nodes, of which the first is clearly fuller.
 struct Gap<'a> {
@@ -53,12 +51,13 @@ pub(super) fn at_once(situation: &Situation<'_>, first: &Proposal) -> Option<Com
     let mut draft = master.draft();
     draft.apply(&first.command(map)).ok()?;
     check(facts, master, &draft, Author::Cluster).ok()?;
-    let plain = draft.map.clone();
+    let (plain, is_for_memory) = (draft.map.clone(), even_out(situation).is_some());
     for _ in 1..AT_ONCE_MAX {
         let then = situation.under(&draft);
         // Keys that are apart anyway may as well use all nodes, which puts off the next move longest.
         let floor = if then.slots.len() > 1 { Share(0) } else { Share::HALF };
-        let Some(step) = narrow(&then, floor) else { break };
+        let narrowing = is_for_memory.then(|| narrow(&then, floor)).flatten();
+        let Some(step) = narrowing.or_else(|| split_largest(&then)) else { break };
         let mut next = draft.clone();
         if next.apply(&step.command(map)).is_err()
             || check(facts, master, &next, Author::Cluster).is_err()
@@ -71,8 +70,11 @@ pub(super) fn at_once(situation: &Situation<'_>, first: &Proposal) -> Option<Com
         return Some(first.command(map));
     };
     let ((share, node), owners) = (situation.fullest()?, named(draft.map.owning_groups()));
-    let why =
-        format!("{node} uses {}% of its memory: even out the nodes with {owners}", share.percent());
+    let why = if is_for_memory {
+        format!("{node} uses {}% of its memory: even out the nodes with {owners}", share.percent())
+    } else {
+        format!("{}, and so on, until the keys are in {owners}", first.why)
+    };
     Some(Proposal { why, ..first.clone() }.command(map).amended(Some(amendment)))
 }
 

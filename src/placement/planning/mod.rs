@@ -18,6 +18,7 @@ mod chores;
 mod evacuation;
 mod evictable;
 mod flags;
+mod group_size;
 mod load;
 mod members;
 mod plan;

@@ -8,7 +8,7 @@ use super::admission::admit;
 use super::room::Share;
 use super::situation::{Health, Proposal, Situation};
 use super::words::named;
-use super::{bytes, load, members, repair, zones};
+use super::{bytes, group_size, load, members, repair, zones};
 use crate::{Command, GroupInfo, META, Step};
 
 /// For so many seconds all nodes must have been up before anything is balanced.
@@ -112,7 +112,8 @@ fn admitted(situation: &Situation<'_>, step: &Proposal, waits: &mut Vec<String>)
     }
 }
 
-/// Evens out bytes, and then load. Without `--balance`, gathered slots still spread when memory asks for it.
+/// Evens out bytes, splits large groups, and then evens out load.
+/// Without `--balance`, gathered slots still spread when memory asks for it.
 fn balance(situation: &Situation<'_>, is_whole: bool, waits: &mut Vec<String>) -> Option<Next> {
     let balances = situation.policy.balances;
     // A node that is about to refuse writes waits only for figures that are true.
@@ -142,7 +143,9 @@ fn balance(situation: &Situation<'_>, is_whole: bool, waits: &mut Vec<String>) -
         waits.push(format!("balancing waits for steady reports of {}", named(unsteady)));
     } else if !moving.is_empty() {
         waits.push(format!("balancing waits for the last change in {}", named(moving)));
-    } else if let Some(step) = bytes::even_out(situation) {
+    } else if let Some(step) =
+        bytes::even_out(situation).or_else(|| group_size::split_largest(situation))
+    {
         let all = bytes::at_once(situation, &step);
         let all = all.map(|command| Next { command, patience: step.patience });
         return all.or_else(|| admitted(situation, &step, waits));

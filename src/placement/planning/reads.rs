@@ -1,12 +1,15 @@
 //! Adds the reads that followers serve to the commands that their leaders report.
 
+use std::collections::BTreeMap;
+
 use super::report::{NodeState, Part};
 
 /// Makes the groups that `state` leads count the reads of its own past as a follower, and those of the `others`.
 pub(super) fn add_reads<'a>(state: &mut NodeState, others: impl Iterator<Item = &'a NodeState>) {
+    let mut led: BTreeMap<_, _> = state.groups.iter_mut().map(|it| (it.group, it)).collect();
     let mut add = |reads: &[(_, Vec<Part>)]| {
         for (group, parts) in reads {
-            if let Some(usage) = state.groups.iter_mut().find(|it| it.group == *group) {
+            if let Some(usage) = led.get_mut(group) {
                 for &part in parts {
                     spread(part, &mut usage.parts);
                 }

@@ -2,13 +2,13 @@
 //!
 //! Machines die one by one. Several that fall silent together are more likely cut off, and will return with their data.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{GroupId, Micros, NodeId};
 
-use super::bytes::PATIENCE;
-use super::evacuation;
-use super::situation::{Batch, Health, Proposal, Situation};
+use super::evacuation::{self, Evacuation};
+use super::situation::{Batch, Health, PATIENCE, Proposal, Situation};
 use super::words::named;
 use crate::{Action, GroupInfo, Reason, span};
 
@@ -70,6 +70,8 @@ impl<'a> Rebuilding<'a> {
     fn of(situation: &'a Situation<'a>, gone: &[NodeId]) -> Self {
         let (takers, batch) = (situation.takers(), Batch::new(situation));
         let mut all = Self { batch, has_any: false, split: None, obstacles: BTreeMap::new() };
+        let evacuation = LazyCell::new(|| evacuation_in(situation));
+        let slots_rest = LazyCell::new(|| situation.slots_rest());
         for group in situation.groups() {
             let mut members = group.members.clone();
             for &from in gone.iter().filter(|node| group.members.contains(node)) {
@@ -87,14 +89,9 @@ impl<'a> Rebuilding<'a> {
                         continue;
                     }
                     LEADERLESS
-                } else if let Some(step) = evacuation::step(
-                    situation.facts,
-                    (situation.map, situation.policy),
-                    group,
-                    from,
-                ) {
+                } else if let Some(step) = evacuation.step(group, from) {
                     all.has_any = true;
-                    all.split = all.split.or(Some(step).filter(|_| situation.slots_rest()));
+                    all.split = all.split.or(Some(step).filter(|_| *slots_rest));
                     continue;
                 } else {
                     "no other node has room for a replica; let one join"
@@ -116,6 +113,10 @@ impl<'a> Rebuilding<'a> {
             causes => format!("cannot be replaced in {causes}"),
         }
     }
+}
+
+fn evacuation_in<'a>(situation: &Situation<'a>) -> Evacuation<'a> {
+    Evacuation::new(situation.facts, situation.map, situation.policy)
 }
 
 /// Gives the replicas of nodes that have been down for too long to others.
@@ -227,9 +228,9 @@ pub(super) fn drain(situation: &Situation<'_>, waits: &mut Vec<String>) -> Optio
         waits.push(format!("the drain of {} waits for slots that move", left[0].1));
         return None;
     }
+    let evacuation = LazyCell::new(|| evacuation_in(situation));
     left.into_iter().find_map(|(group, from)| {
-        let step =
-            evacuation::step(situation.facts, (situation.map, situation.policy), group, from);
+        let step = evacuation.step(group, from);
         if step.is_none() {
             waits.push(format!(
                 "{from} is drained, but no node can take {}: let one join, or undrain it",

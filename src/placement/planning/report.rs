@@ -2,6 +2,8 @@
 //!
 //! Nodes of different versions exchange this as JSON: add fields, but never change the type of one.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use sunstar_base::{GroupId, NodeId};
 
@@ -21,6 +23,10 @@ pub struct NodeState {
     pub uptime_s: u64,
     /// Its `--memory`.
     pub memory: u64,
+    /// Its cores; 0 from a node that does not say.
+    pub cores: u16,
+    /// Its `--max-group-size`, if that is set.
+    pub group_bytes_max: Option<u64>,
     /// The cluster's `maxmemory`; 0: none.
     pub maxmemory: u64,
     /// Whether the policy evicts any keys at that limit.
@@ -127,7 +133,8 @@ pub struct Outlook {
 impl NodeState {
     /// The replicas whose sizes are those of their groups.
     pub(super) fn whole_replicas(&self) -> impl Iterator<Item = &(GroupId, u64)> {
-        self.replicas.iter().filter(|it| !self.partial.contains(&it.0))
+        let partial: BTreeSet<GroupId> = self.partial.iter().copied().collect();
+        self.replicas.iter().filter(move |it| !partial.contains(&it.0))
     }
 }
 

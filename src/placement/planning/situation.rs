@@ -19,6 +19,9 @@ const HOLD_MAX_S: u64 = 600;
 /// A node receives only one group of so many bytes at a time.
 const LARGE: u64 = 4 << 20;
 
+/// How long a step that copies data must have been wanted: three reports.
+pub(super) const PATIENCE: Micros = Micros::from_secs(6);
+
 /// How a node is.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Health<'a> {
@@ -83,6 +86,8 @@ pub(super) struct Batch<'a> {
     held: BTreeMap<NodeId, Weight>,
     /// Nodes that are receiving a large group.
     busy: BTreeSet<NodeId>,
+    /// The IDs in `groups`.
+    changed: BTreeSet<GroupId>,
     pub(super) groups: Vec<(GroupId, Vec<NodeId>)>,
 }
 
@@ -215,7 +220,13 @@ impl<'a> Batch<'a> {
                 && group.members.iter().all(|&node| situation.down_s(node).is_none())
         };
         let busy = situation.groups().filter(is_copied).flat_map(|it| &it.members).copied();
-        Self { situation, held: situation.held(), busy: busy.collect(), groups: Vec::new() }
+        Self {
+            situation,
+            held: situation.held(),
+            busy: busy.collect(),
+            changed: BTreeSet::new(),
+            groups: Vec::new(),
+        }
     }
 
     /// How full a node would be with a group of this weight. An idle one goes where few replicas are.
@@ -258,7 +269,9 @@ impl<'a> Batch<'a> {
         }
         self.held.entry(to).or_default().add(weight);
         *members = replaced(members, from, to);
-        self.groups.retain(|(known, _)| *known != group);
+        if !self.changed.insert(group) {
+            self.groups.retain(|(known, _)| *known != group);
+        }
         self.groups.push((group, members.clone()));
         true
     }

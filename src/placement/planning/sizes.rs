@@ -20,7 +20,7 @@ pub(super) struct Sizes {
     slots: Vec<Option<u64>>,
     /// With their working memory, as their leaders have said.
     groups: BTreeMap<GroupId, u64>,
-    /// An epoch and its runs of slots, which every report is compared with.
+    /// An epoch and its runs of slots by their groups, which every report is compared with.
     ranges: (u64, Vec<SlotRange>),
 }
 
@@ -52,13 +52,16 @@ impl Sizes {
     pub(super) fn note(&mut self, map: &ShardMap, state: &NodeState) {
         if self.ranges.0 != map.epoch {
             self.ranges = (map.epoch, map.ranges());
+            self.ranges.1.sort_by_key(|range| range.2);
             self.groups.retain(|group, _| map.group(*group).is_some());
         }
-        for usage in measured(state) {
-            self.groups.insert(usage.group, size_at_leader(state, usage));
+        for (usage, bytes) in measured(state) {
+            self.groups.insert(usage.group, bytes);
             // While slots move, the map does not say which ones a group has, so its parts only fill gaps.
             let rests = usage.epoch == map.epoch;
-            for &(first, last, _) in self.ranges.1.iter().filter(|it| rests && it.2 == usage.group)
+            let from = self.ranges.1.partition_point(|it| it.2 < usage.group);
+            for &(first, last, _) in
+                self.ranges.1[from..].iter().take_while(|it| rests && it.2 == usage.group)
             {
                 self.slots[usize::from(first)..=usize::from(last)].fill(Some(0));
             }
@@ -86,7 +89,7 @@ impl Sizes {
         let mut sizes = self.groups.clone();
         sizes.extend(of_members);
         for state in fresh {
-            sizes.extend(measured(state).map(|it| (it.group, size_at_leader(state, it))));
+            sizes.extend(measured(state).map(|(usage, bytes)| (usage.group, bytes)));
         }
         let mut owned = BTreeMap::<GroupId, (u64, Vec<usize>)>::new();
         for (first, last, group) in map.ranges() {
@@ -133,14 +136,12 @@ impl Weights {
     }
 }
 
-/// The groups that a node leads and has loaded.
-fn measured(state: &NodeState) -> impl Iterator<Item = &GroupUsage> {
-    state.groups.iter().filter(|it| !state.partial.contains(&it.group))
-}
-
-fn size_at_leader(state: &NodeState, usage: &GroupUsage) -> u64 {
-    let own = state.replicas.iter().find(|it| it.0 == usage.group);
-    own.map_or(0, |it| it.1).max(usage.bytes())
+/// The groups that a node leads and has loaded, each with its size there.
+fn measured(state: &NodeState) -> impl Iterator<Item = (&GroupUsage, u64)> {
+    let replicas: BTreeMap<GroupId, u64> = state.replicas.iter().copied().collect();
+    let partial: BTreeSet<GroupId> = state.partial.iter().copied().collect();
+    let loaded = state.groups.iter().filter(move |it| !partial.contains(&it.group));
+    loaded.map(move |it| (it, replicas.get(&it.group).copied().unwrap_or(0).max(it.bytes())))
 }
 
 /// Gives each of `slots` an even share of `bytes`.

@@ -21,7 +21,7 @@ pub(super) struct Split<'a> {
 
 /// Runs of slots, and their bytes.
 pub(super) struct Portion {
-    runs: Vec<(u16, u16)>,
+    pub(super) runs: Vec<(u16, u16)>,
     pub(super) bytes: u64,
 }
 
@@ -79,7 +79,8 @@ impl Split<'_> {
             .then(|| (format!("add a group {place}"), action))
     }
 
-    fn takers(&self) -> impl Iterator<Item = &GroupInfo> {
+    /// The other groups that may be given slots of this one.
+    pub(super) fn takers(&self) -> impl Iterator<Item = &GroupInfo> {
         let lanes = |group: GroupId| self.map.lanes_of(group).count();
         let is_alike =
             move |it: &&GroupInfo| it.id != self.group && lanes(it.id) == lanes(self.group);

@@ -15,7 +15,7 @@ use super::situation::{Health, Situation};
 use super::sizes::Sizes;
 use super::words::named;
 use super::{chores, flags};
-use crate::{Chores, Command, Layout, ShardMap};
+use crate::{Chores, Command, Layout, ShardMap, span};
 
 /// How long a report counts. Nodes send one every two seconds.
 const REPORT_LIFETIME: Micros = Micros::from_secs(5);
@@ -29,6 +29,11 @@ const CONTINUATION: Micros = Micros::from_secs(15);
 /// How long an operator's command waits for nodes to delete the replicas that they have left. That takes about five
 /// seconds, and the shard master keeps a request for eight.
 const DELETION_TIMEOUT: Micros = Micros::from_secs(7);
+
+/// The bytes of state that a core restores in a second, with their log (`docs/sizing.md`), and the shortest restart that
+/// is worth telling of.
+const LOADED_BYTES_PER_S: u64 = 256 << 20;
+const RESTART_TOLD_S: u64 = 4;
 
 /// What the shard master's leader remembers of the nodes. A new leader starts afresh.
 #[derive(Debug, Default)]
@@ -435,8 +440,17 @@ fn spreading(situation: &Situation<'_>) -> Option<String> {
     let spares: Vec<_> =
         situation.takers().into_iter().filter(|it| !holders.contains(it)).collect();
     let whither = if spares.is_empty() { "nodes that join".to_owned() } else { named(spares) };
+    let seconds = situation.sizes.values().max().map_or(0, |bytes| bytes / LOADED_BYTES_PER_S);
+    let restart = if seconds < RESTART_TOLD_S {
+        String::new()
+    } else {
+        format!(
+            " One core loads each group, so a restart takes roughly {}; see --max-group-size.",
+            span(seconds)
+        )
+    };
     Some(format!(
-        "They spread to {whither} once a node uses over half of its memory; {node} uses {}%.",
+        "They spread to {whither} once a node uses over half of its memory; {node} uses {}%.{restart}",
         share.percent()
     ))
 }

@@ -1,6 +1,7 @@
 //! The supervisor alone, before a cluster that does at once what the map says. Every step is checked: none may lower
 //! what a group survives, or give a replica to a node that is down.
 
+mod group_size;
 mod growth;
 
 use std::collections::{BTreeMap, BTreeSet};

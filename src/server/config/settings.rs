@@ -6,9 +6,9 @@ use std::path::PathBuf;
 
 use super::types::{
     ADDRESSES, ADMIN_ADDRESS, ARGUMENT_SIZE, BACKEND, COMMAND_IDS, COMMAND_SIZE, CPUS, Choice,
-    IO_BACKEND, Kind, LISTENER, LISTENER_OR_NONE, LISTENERS, LOG_FILTER, MEMORY, Millis, NODE,
-    NODES, Number, Optional, OrZero, PATH, PEER_AND_CLIENT, PORTS, REPLICAS, SECONDS, SEGMENT_SIZE,
-    SWITCH, TEXT, Type, VERSION, ZONE, ZONE_OR_ANY,
+    GROUP_SIZE, IO_BACKEND, Kind, LISTENER, LISTENER_OR_NONE, LISTENERS, LOG_FILTER, MEMORY,
+    Millis, NODE, NODES, Number, Optional, OrZero, PATH, PEER_AND_CLIENT, PORTS, REPLICAS, SECONDS,
+    SEGMENT_SIZE, SWITCH, TEXT, Type, VERSION, ZONE, ZONE_OR_ANY,
 };
 use crate::base::limits::CORES_MAX;
 use crate::base::{GroupId, SLOT_COUNT};
@@ -380,6 +380,16 @@ pub static SETTINGS: &[Setting] = &[
         reloads: false,
         help: "Rebuild the replicas of a node that is down for so long, or never. It takes effect once \
                all nodes have it. Default: what `sunstar ctl policy` has set, at first 5m in a new cluster",
+    },
+    Setting {
+        name: "cluster.max_group_size",
+        flag: "max-group-size",
+        placeholder: "SIZE",
+        value: &Field(Optional(GROUP_SIZE), |it| &mut it.node.group_bytes_max),
+        default: "",
+        reloads: false,
+        help: "Split a group that holds more than this, so that more cores share snapshots, repairs and \
+               restarts. The lowest of all nodes counts. Default: 8GiB once the keys are in several groups",
     },
     Setting {
         name: "cluster.leader_zone",

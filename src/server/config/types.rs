@@ -296,6 +296,16 @@ pub(super) const MEMORY: Custom<u64> = Custom {
     ..SIZE
 };
 
+pub(super) const GROUP_SIZE: Custom<u64> = Custom {
+    parse: |text| match SIZE.parse(text)? {
+        ..GROUP_BYTES_MIN => {
+            Err(format!("at least {}, such as 8GiB", SIZE.print(&GROUP_BYTES_MIN)))
+        }
+        bytes => Ok(bytes),
+    },
+    ..SIZE
+};
+
 pub(super) const ARGUMENT_SIZE: Custom<u64> =
     Custom { parse: |text| request_size(text, LONG_VALUE_MAX), ..SIZE };
 
@@ -362,5 +372,7 @@ const LISTENERS_MAX: usize = 8;
 
 /// Below it not even the fixed tables of a core fit.
 const MEMORY_MIN: u64 = 32 << 20;
+
+const GROUP_BYTES_MIN: u64 = 1 << 20;
 
 const SEGMENT_BYTES_MAX: u64 = 16 << 30;

@@ -7,7 +7,7 @@ const GIB: u64 = 1 << 30;
 
 impl World {
     /// A new cluster with a plain listener, whose nodes have so many MiB each.
-    fn gathered(mebibytes: &[u64], zones: u64) -> Self {
+    pub(super) fn gathered(mebibytes: &[u64], zones: u64) -> Self {
         let mut world = Self::first(mebibytes.len() as u64, zones);
         world
             .states

@@ -1,0 +1,102 @@
+//! Splits groups that are too large, over the cores of their own nodes.
+//!
+//! One core writes, sends and loads a group's whole state. So the largest group decides how long a restart or a repair
+//! takes, however many cores a node has.
+
+use std::collections::BTreeMap;
+
+use sunstar_base::{CoreId, GroupId, NodeId};
+
+use super::situation::{Health, PATIENCE, Proposal, Situation};
+use super::split::{Split, may_shift};
+use super::words::{mebibytes, named};
+use crate::{Action, GROUPS_MAX, GroupInfo, ShardMap};
+
+/// The bound for keys that have spread, unless a node names one. A core loads that much in about half a minute.
+const DEFAULT_BYTES_MAX: u64 = 8 << 30;
+
+/// The next step in splitting the largest group that exceeds the bound and can be split.
+pub(super) fn split_largest(situation: &Situation<'_>) -> Option<Proposal> {
+    let (bytes_max, map) = (bound(situation)?, situation.map);
+    // Working memory and slots that are leaving do not count, since no split would move them.
+    let mut sizes = BTreeMap::<GroupId, u64>::new();
+    for (first, last, group) in map.ranges() {
+        *sizes.entry(group).or_default() += situation.facts.weights.of_run((first, last));
+    }
+    let mut large: Vec<_> = sizes.into_iter().filter(|it| it.1 > bytes_max).collect();
+    large.sort_by_key(|it| std::cmp::Reverse(it.1));
+    large.into_iter().find_map(|(group, bytes)| {
+        let info = map.group(group).filter(|_| may_shift(map, situation.policy, group))?;
+        let (what, action) = split(situation, info, bytes, bytes_max)?;
+        let [size, most] = [bytes, bytes_max].map(mebibytes);
+        let why = format!("{group} holds {size}, and a group is to hold {most}: {what}");
+        Some(Proposal { why, action, patience: PATIENCE })
+    })
+}
+
+/// The lowest bound that a node names. Without one, keys that are together stay so.
+fn bound(situation: &Situation<'_>) -> Option<u64> {
+    let named = situation.health.values().filter_map(|health| match health {
+        Health::Up(_, state) => state.group_bytes_max,
+        _ => None,
+    });
+    named.min().or_else(|| (situation.slots.len() > 1).then_some(DEFAULT_BYTES_MAX))
+}
+
+fn split(
+    situation: &Situation<'_>,
+    group: &GroupInfo,
+    bytes: u64,
+    bytes_max: u64,
+) -> Option<(String, Action)> {
+    let Situation { facts, map, policy, .. } = *situation;
+    let (from, members) = (group.id, group.members.clone());
+    let split = Split { facts, map, policy, group: from, members: members.clone() };
+    // Each part has room to grow by a third.
+    let parts = bytes.div_ceil((bytes_max - bytes_max / 4).max(1));
+    let portion = split.portion(bytes / parts, &[]);
+    // A slot cannot be split, and the small ones beside a huge one are not worth a group.
+    if portion.bytes.min(bytes - portion.bytes) <= bytes_max / 8 {
+        return None;
+    }
+    let loads = bytes_by_core(situation, &members);
+    let load = |id| members.iter().map(|&it| loads.get(&home(situation, id, it))).max();
+    let idle = split.takers().filter(|it| {
+        !situation.slots.contains_key(&it.id)
+            && it.members.len() == members.len()
+            && situation.has_majority(it)
+    });
+    let place = named(&members);
+    match idle.min_by_key(|it| (load(it.id), it.members != members)) {
+        Some(&GroupInfo { id: to, members: ref its, .. }) if *its == members => Some((
+            format!("give {} to {to}", mebibytes(portion.bytes)),
+            Action::MoveSlots { from, to, runs: portion.runs },
+        )),
+        Some(idle) => Some((
+            format!("put the idle {} on {place}", idle.id),
+            Action::Place { groups: vec![(idle.id, members)], lost: Vec::new() },
+        )),
+        None if map.groups.len() + map.lanes.len() >= GROUPS_MAX || map.has_lanes(from) => None,
+        None => Some((
+            format!("add a group on {place}"),
+            Action::AddGroup { members, incarnations: Vec::new() },
+        )),
+    }
+}
+
+/// The bytes on each core of `nodes` that has slots.
+fn bytes_by_core(situation: &Situation<'_>, nodes: &[NodeId]) -> BTreeMap<(NodeId, CoreId), u64> {
+    let mut loads = BTreeMap::new();
+    for group in situation.groups().filter(|it| situation.slots.contains_key(&it.id)) {
+        for &node in group.members.iter().filter(|it| nodes.contains(it)) {
+            *loads.entry(home(situation, group.id, node)).or_default() +=
+                situation.weight(group.id).bytes;
+        }
+    }
+    loads
+}
+
+fn home(situation: &Situation<'_>, group: GroupId, node: NodeId) -> (NodeId, CoreId) {
+    let cores = if let Health::Up(_, state) = situation.health[&node] { state.cores } else { 0 };
+    (node, ShardMap::home_core(group, cores.max(1)))
+}
