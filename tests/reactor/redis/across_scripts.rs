@@ -8,6 +8,9 @@ use sunstar::kv::Limits;
 use super::rivals::{QUIET, Repeater, doors, interrupt, multi, owner, repeat, warm_client};
 use crate::front_door::Door;
 
+/// A script takes another route if it finds keys that it has not declared.
+const DECLARED: [&str; 3] = ["a b", "c", ""];
+
 pub(super) fn eval(source: &str, keys: &str) -> String {
     format!("EVAL \"{source}\" {} {keys}", keys.split_whitespace().count())
 }
@@ -61,25 +64,29 @@ fn a_script_sees_only_true_replies() {
 
 #[test]
 fn a_key_that_was_only_read_stays_as_it_was_until_the_commit() {
-    let unless = |read, written| {
-        let source = format!(
-            "if redis.call('exists', '{read}') == 1 then return 0 end return redis.call('incr', '{written}')"
-        );
-        eval(&source, "a b")
-    };
-    let outcomes: BTreeSet<_> =
-        races("DEL a b", [&unless("a", "b"), &unless("b", "a")]).into_iter().collect();
-    assert_eq!(Vec::from_iter(outcomes), [[":0", ":1"], [":1", ":0"]]);
+    for keys in DECLARED {
+        let unless = |read, written| {
+            let source = format!(
+                "if redis.call('exists', '{read}') == 1 then return 0 end return redis.call('incr', '{written}')"
+            );
+            eval(&source, keys)
+        };
+        let outcomes: BTreeSet<_> =
+            races("DEL a b", [&unless("a", "b"), &unless("b", "a")]).into_iter().collect();
+        assert_eq!(Vec::from_iter(outcomes), [[":0", ":1"], [":1", ":0"]]);
+    }
 }
 
 #[test]
 fn reads_see_one_moment() {
-    let source =
-        "return redis.call('get', 'a') .. redis.call('get', 'b') .. redis.call('get', 'c')";
-    let read = eval(source, "a b").replace("EVAL", "EVAL_RO");
-    let seen: BTreeSet<_> =
-        races("MSET a 0 b 0 c 0", [&read, "MSET a 1 b 1 c 1"]).into_iter().collect();
-    assert_eq!(Vec::from_iter(seen), [["$3 000", "+OK"], ["$3 111", "+OK"]]);
+    for keys in DECLARED {
+        let source =
+            "return redis.call('get', 'a') .. redis.call('get', 'b') .. redis.call('get', 'c')";
+        let read = eval(source, keys).replace("EVAL", "EVAL_RO");
+        let seen: BTreeSet<_> =
+            races("MSET a 0 b 0 c 0", [&read, "MSET a 1 b 1 c 1"]).into_iter().collect();
+        assert_eq!(Vec::from_iter(seen), [["$3 000", "+OK"], ["$3 111", "+OK"]]);
+    }
 }
 
 #[test]
