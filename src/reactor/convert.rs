@@ -46,7 +46,7 @@ const fn kind_of_raise(version: ClusterVersion) -> u8 {
 const KIND_MAX: u8 = kind_of_raise(ClusterVersion::NEWEST);
 
 /// The numbers of `EntryKind` in `schema/peer.fbs` and `schema/log.md`.
-fn kind_number(kind: EntryKind) -> u8 {
+pub(crate) fn kind_number(kind: EntryKind) -> u8 {
     match kind {
         EntryKind::Command => 0,
         EntryKind::Noop => 1,

@@ -28,6 +28,9 @@ pub struct Effects {
     pub log_writes: Vec<LogWrite>,
     /// Bytes of segments to read back.
     pub log_reads: Vec<LogRead>,
+    /// Entries that the start has verified, and that are not applied yet, cannot be read again. The process is to end:
+    /// the next start finds the damage, and has it repaired from peers.
+    pub log_unreadable: Option<sunstar_wal::LogError>,
     /// Segment files to create.
     pub prepare_segments: Vec<PrepareSegment>,
     /// A segment being created that the log waits for. Zeroing it may stop early, provided that all
@@ -81,6 +84,7 @@ impl Effects {
     pub fn is_empty(&self) -> bool {
         self.log_writes.is_empty()
             && self.log_reads.is_empty()
+            && self.log_unreadable.is_none()
             && self.prepare_segments.is_empty()
             && self.hurried_segment.is_none()
             && self.segment_removals.is_empty()

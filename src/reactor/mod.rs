@@ -97,6 +97,7 @@ pub use messages::whereabouts::Whereabouts;
 pub use planted::PLANTED_BUGS;
 pub use recovery::Recovered;
 pub use recovery::lost_quorum::{Forcing, Offline, Survivor};
+pub use recovery::outline::outlines_beyond;
 pub use state::catching_up::Replay;
 pub use state::clients::locality::Locality;
 pub use state::current_entry::CurrentEntry;

@@ -11,12 +11,16 @@ use sunstar_wire::client::is_local;
 use sunstar_wire::pubsub::ToGateway;
 
 use super::disk::Disk;
+use super::event::Event;
 use super::letter::Letter;
 use super::process::Process;
 use super::surroundings::{Surroundings, wire_of};
 
 /// How long a turn takes, at most, µs.
 const TURN_MAX: u64 = 50;
+
+/// How soon a service manager starts a process that has ended itself.
+const RESTART_AFTER: Micros = Micros::from_millis(100);
 
 /// One thing that a reactor asks.
 #[derive(Debug)]
@@ -133,6 +137,10 @@ impl Process {
         own.turns += 1;
         let spent = own.intake.as_mut().map_or(Micros(0), |it| std::mem::take(&mut it.spent));
         own.busy_until = reach.out.now + spent + Micros(reach.out.random.u64(1..=TURN_MAX));
+        if effects.log_unreadable.is_some() {
+            reach.out.plan_in(RESTART_AFTER, Event::Start { node: me });
+            return Turned::Died;
+        }
         // First, because the other effects may concern the nodes that it adds.
         if let Some(map) = effects.map_adopted.take() {
             reach

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar::base::{GroupId, Index, UserTable};
-use sunstar::reactor::{Input, LoadedSnapshot, LogRead, LogWrite, RecoverError, Recovered};
+use sunstar::reactor::{
+    Input, LoadedSnapshot, LogRead, LogWrite, RecoverError, Recovered, outlines_beyond,
+};
 use sunstar::wal::{BLOCK, LogConfig, LogError, Recovery, SegmentId};
 
 /// What a disk writes as a whole.
@@ -80,7 +82,7 @@ impl Completion {
 
 /// What a start finds on a disk.
 pub(super) fn recover(config: LogConfig, disk: &Disk) -> Result<Recovered, LogError> {
-    let mut recovery = Recovery::new(config);
+    let mut recovery = Recovery::new(config).abridged(outlines_beyond(64 << 10));
     read_log(&mut recovery, disk)?;
     if let Some(mut second) = recovery.second_reading() {
         read_log(&mut second, disk)?;

@@ -86,7 +86,7 @@ fn a_log_grows_as_large_as_its_state_while_the_volume_has_room() {
         }
         (cluster.status(id).snapshots - before, segments)
     };
-    let (scarce, ample) = (cluster.memory_max, 2 * cluster.memory_max);
+    let (scarce, ample) = (2 * SEGMENT_BYTES as u64, 30 * SEGMENT_BYTES as u64);
     let (often, short) = overwrite(&mut cluster, scarce);
     let (seldom, long) = overwrite(&mut cluster, ample);
     assert!((3..=6).contains(&seldom) && often >= 2 * seldom, "{often}, then {seldom} snapshots");
@@ -178,28 +178,34 @@ fn no_write_is_lost_by_a_crash_while_a_snapshot_waits_for_its_pace() {
     }
 }
 
-/// A restart reads the whole log into memory, and builds the state beside it.
 #[test]
-fn a_log_fits_the_memory_beside_its_state() {
-    const STATE_BYTES: usize = 200 * 32_000;
-    for percent_used in [65, 80] {
-        let memory = STATE_BYTES / percent_used * 100;
-        let mut cluster = Cluster::new(1, 1, SEGMENT_BYTES, 1);
-        cluster.memory_max = memory as u64;
-        cluster.restart_all();
-        cluster.run_until(2_000, |cluster| cluster.leader(BUSY).is_some());
-        let (id, mut client) = (cluster.ids()[0], Client::open(&mut cluster, 1, BUSY));
-        let keys: Vec<_> = (0..200).map(|at| key_of(&cluster, BUSY, &format!("k{at}-"))).collect();
-        // The segments that any log may have come on top, and the one being written.
-        let room = (memory / 5 * 7 - STATE_BYTES) / SEGMENT_BYTES + cluster.live_segments_max + 1;
-        for (at, key) in keys.iter().cycle().take(4 * keys.len()).enumerate() {
-            cluster.nodes.get_mut(&id).expect("it runs").reactor.note_free_space(u64::MAX);
-            let answer = client.write(&mut cluster, OperationKind::Put, key, &vec![7; 32_000]);
-            assert_eq!(answer.status, Status::Ok);
-            let segments = cluster.status(id).log_segments;
-            // Until every key is written, the state is smaller and leaves more room.
-            let fits = at < keys.len() || segments <= room as u64;
-            assert!(fits, "{percent_used} % used: {segments} segments, and room for {room}");
+fn a_nearly_full_node_writes_few_snapshots_and_gives_its_disk_back_once_it_is_emptied() {
+    const STATE_BYTES: u64 = 200 * 32_000;
+    let mut cluster = Cluster::new(1, 1, SEGMENT_BYTES, 1);
+    cluster.memory_max = STATE_BYTES / 80 * 100;
+    cluster.restart_all();
+    cluster.run_until(2_000, |cluster| cluster.leader(BUSY).is_some());
+    let (id, mut client) = (cluster.ids()[0], Client::open(&mut cluster, 1, BUSY));
+    let keys: Vec<_> = (0..200).map(|at| key_of(&cluster, BUSY, &format!("k{at}-"))).collect();
+    let note = |cluster: &mut Cluster| {
+        cluster.nodes.get_mut(&id).expect("it runs").reactor.note_free_space(u64::MAX);
+    };
+    let mut write_all = |cluster: &mut Cluster, kind, value: &[u8]| {
+        for key in &keys {
+            note(cluster);
+            assert_eq!(client.write(cluster, kind, key, value).status, Status::Ok);
         }
-    }
+        cluster.status(id).snapshots
+    };
+    let snapshots = [(); 5].map(|()| write_all(&mut cluster, OperationKind::Put, &vec![7; 32_000]));
+    assert!(snapshots[4] - snapshots[0] <= 6, "after each pass over the keys: {snapshots:?}");
+    assert!(cluster.disk(id).segments.len() as u64 > STATE_BYTES / SEGMENT_BYTES as u64);
+    write_all(&mut cluster, OperationKind::Delete, &[]);
+    cluster.run_until(2_000, |cluster| {
+        note(cluster);
+        cluster.disk(id).segments.len() <= 2 * cluster.live_segments_max + 3
+    });
+    cluster.restart_all();
+    cluster.run_until(5_000, Cluster::is_settled_and_up);
+    assert_eq!(cluster.brief(id)[0].keys, 0);
 }

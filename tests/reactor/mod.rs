@@ -25,6 +25,7 @@ mod lane_leaders;
 mod leadership;
 mod logged;
 mod long_calls;
+mod long_logs;
 mod lost_quorum;
 mod membership;
 mod memory;

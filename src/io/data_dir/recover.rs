@@ -9,8 +9,10 @@ use std::path::{Path, PathBuf};
 
 use sunstar_base::collections::{ColdSort, VecMap, VecSet};
 use sunstar_base::{CoreId, GroupId, Index, Micros};
-use sunstar_reactor::{RecoverError, Recovered, SnapshotLoader};
-use sunstar_wal::{self as wal, BLOCK, EndMark, LogConfig, Recovery, SegmentId, SnapshotError};
+use sunstar_reactor::{RecoverError, Recovered, SnapshotLoader, outlines_beyond};
+use sunstar_wal::{
+    self as wal, Abridgement, BLOCK, EndMark, LogConfig, Recovery, SegmentId, SnapshotError,
+};
 
 use super::error::{LoadError, RecoverFilesError};
 use super::progress::Progress;
@@ -30,6 +32,9 @@ pub(crate) struct Found {
     /// The bytes and time that reading has taken so far.
     pub(crate) spent: Spent,
 }
+
+/// The bytes of a log's payloads that stay in memory from its first reading. The others are read again to be applied.
+const WHOLE_BYTES: u64 = 8 << 20;
 
 /// The bytes of a snapshot that are read at a time.
 const SNAPSHOT_PIECE_BYTES: usize = 8 << 20;
@@ -67,7 +72,7 @@ pub(crate) fn recover(
         snapshots.push((group, index, path));
     }
     let segments = listed.segments;
-    let (log, spent) = read_log(directory, &segments, log, progress)?;
+    let (log, spent) = read_log(directory, &segments, log, outlines_beyond(WHOLE_BYTES), progress)?;
     Ok(Found { directory: directory.into(), log, segments, snapshots, spent })
 }
 
@@ -152,6 +157,7 @@ pub(crate) fn read_log(
     directory: &Path,
     segments: &[SegmentId],
     config: LogConfig,
+    abridgement: Abridgement,
     progress: &Progress,
 ) -> Result<(wal::Recovered, Spent), RecoverFilesError> {
     let log_error = |source| RecoverFilesError::Log { directory: directory.into(), source };
@@ -159,7 +165,7 @@ pub(crate) fn read_log(
     if let Some(fault) = mark.fault() {
         tracing::warn!(directory = %directory.display(), "{fault}: it is ignored, and written anew");
     }
-    let mut recovery = Recovery::with_mark(config, &mark);
+    let mut recovery = Recovery::with_mark(config, &mark).abridged(abridgement);
     let mut spent = Spent::default();
     feed(directory, segments, &mut recovery, progress, &mut spent)?;
     if let Some(mut second) = recovery.second_reading() {

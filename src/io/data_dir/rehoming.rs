@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 
 use sunstar_base::{CoreId, GroupId};
 use sunstar_placement::ShardMap;
-use sunstar_wal::{LogConfig, RecoveredGroup, Superblock, Transcript, TranscriptStep};
+use sunstar_wal::{Abridgement, LogConfig, RecoveredGroup, Superblock, Transcript, TranscriptStep};
 
 use super::error::{DataDirError, LoadError, RecoverFilesError, at};
 use super::files::{create_directory, sync_directory};
@@ -226,7 +226,7 @@ fn read(data_dir: &DataDir, core: CoreId, progress: &Progress) -> Result<Found, 
     let directory = data_dir.layout().core_dir(core.0);
     let listed = list(&directory)?;
     let log = data_dir.superblock().log_config(core);
-    let (log, _) = read_log(&directory, &listed.segments, log, progress)?;
+    let (log, _) = read_log(&directory, &listed.segments, log, Abridgement::default(), progress)?;
     // Records of a group whose home is another core never counted here.
     let is_ours = |group: GroupId| is_home(group, data_dir, core);
     let (mut groups, lost_any) = (log.groups, log.lost_any);

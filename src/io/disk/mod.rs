@@ -8,12 +8,12 @@ mod creation;
 mod end_mark;
 mod files;
 mod removal;
+mod segments;
 mod snapshots;
 #[cfg(test)]
 mod tests;
 mod timing;
 
-use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -23,15 +23,14 @@ use self::creation::Creator;
 pub(super) use self::creation::create_first_segment;
 use self::end_mark::EndMarkFile;
 pub use self::end_mark::read_end_mark;
-use self::files::open_segment;
 pub(super) use self::files::{segment_name, snapshot_name};
 pub use self::files::{segment_of, snapshot_of};
-use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, Time};
 use sunstar_reactor::{Input, LogRead, LogWrite, SnapshotWrite};
 use sunstar_wal::{BLOCK, BatchNumber, LogConfig, SegmentId, WriteId};
 
 use self::removal::remove_gently;
+use self::segments::OpenSegments;
 use self::snapshots::{SnapshotFiles, Task};
 use self::timing::WriteTimer;
 use super::system::{Bell, BlockMemory, Mailbox, Ring, Transfer, Worker, die};
@@ -49,8 +48,9 @@ pub(super) struct Disk {
     segment_bytes: u64,
     /// New segments are filled with zeros, unless the log waits for them.
     zeroes_segments: bool,
-    /// Segments ready to be written.
-    files: VecMap<SegmentId, Arc<File>>,
+    files: OpenSegments,
+    /// The reads whose segments could not be opened, until they are polled.
+    failed_reads: Vec<u64>,
     /// Absent before `open_end_mark`, and if the disk had no room for the file.
     end_mark: Option<EndMarkFile>,
     /// The reads and writes that the next `submit` gives the ring.
@@ -74,14 +74,17 @@ impl Disk {
         segments: &[SegmentId],
         bell: &Arc<Bell>,
     ) -> io::Result<Self> {
-        let open = |&segment| Ok((segment, Arc::new(open_segment(directory, segment)?)));
+        // A segment that cannot be opened fails the start, rather than some later write.
+        let mut files = OpenSegments::new(directory);
+        segments.iter().try_for_each(|&segment| files.get(segment).map(drop))?;
         let (done, snapshots_done) = Mailbox::new(bell);
         let mut snapshots = SnapshotFiles::new(directory);
         let place = directory.to_owned();
         Ok(Self {
             segment_bytes,
             zeroes_segments,
-            files: segments.iter().map(open).collect::<io::Result<_>>()?,
+            files,
+            failed_reads: Vec::new(),
             end_mark: None,
             queued: Vec::new(),
             spares: Vec::new(),
@@ -120,7 +123,8 @@ impl Disk {
 
     /// Queues a log write, which is durable when it completes.
     pub(super) fn write(&mut self, LogWrite { write, segment, offset, bytes }: LogWrite) {
-        let mut transfer = self.transfer(write.0, segment, offset, bytes.len());
+        let transfer = self.transfer(write.0, segment, offset, bytes.len());
+        let mut transfer = transfer.unwrap_or_else(|error| die("opening a log segment", &error));
         transfer.is_write = true;
         transfer.memory[..bytes.len()].copy_from_slice(&bytes);
         self.creator.note_written(bytes.len());
@@ -130,15 +134,20 @@ impl Disk {
 
     /// The free bytes of the volume, if it is time to measure them; 0 if they cannot be told. That reads no block.
     pub(super) fn maybe_measure_space(&mut self, now: Time) -> Option<u64> {
-        let file = self.files.values().next().filter(|_| now >= self.space_due)?;
+        let file = self.files.any().filter(|_| now >= self.space_due)?;
         self.space_due = now + SPACE_PERIOD;
-        Some(rustix::fs::fstatvfs(&**file).map_or(0, |it| it.f_bavail.saturating_mul(it.f_frsize)))
+        Some(rustix::fs::fstatvfs(file).map_or(0, |it| it.f_bavail.saturating_mul(it.f_frsize)))
     }
 
     /// Queues a read of the log.
     pub(super) fn read(&mut self, LogRead { read, segment, offset, length }: LogRead) {
-        let transfer = self.transfer(read, segment, offset, length);
-        self.queued.push(transfer);
+        match self.transfer(read, segment, offset, length) {
+            Ok(transfer) => self.queued.push(transfer),
+            Err(error) => {
+                tracing::warn!(%segment, %error, "reading the log back failed");
+                self.failed_reads.push(read);
+            }
+        }
     }
 
     pub(super) fn submit(&mut self, ring: &mut Ring) {
@@ -180,9 +189,12 @@ impl Disk {
 
     /// The next result of background work.
     pub(super) fn poll(&mut self) -> Option<Input<'static>> {
+        if let Some(read) = self.failed_reads.pop() {
+            return Some(Input::LogReadDone { read, bytes: &[] });
+        }
         match self.creator.poll() {
             Some((segment, Some(file))) => {
-                self.files.insert(segment, Arc::new(file));
+                self.files.add(segment, file);
                 Some(Input::SegmentReady { segment })
             }
             Some((segment, None)) => Some(Input::SegmentFailed { segment }),
@@ -205,7 +217,7 @@ impl Disk {
 
     /// Begins to remove an unused segment. If that fails, the next start finds it as a spare.
     pub(super) fn remove_segment(&mut self, segment: SegmentId) {
-        self.files.remove(&segment).expect("only segments that are ready are removed");
+        self.files.close(segment);
         self.remover.give(segment);
     }
 
@@ -219,13 +231,19 @@ impl Disk {
         self.snapshots.give(Task::Remove(group));
     }
 
-    fn transfer(&mut self, tag: u64, segment: SegmentId, offset: u64, length: usize) -> Transfer {
-        let file = self.files.get(&segment).expect("only segments that are ready are used").clone();
+    fn transfer(
+        &mut self,
+        tag: u64,
+        segment: SegmentId,
+        offset: u64,
+        length: usize,
+    ) -> io::Result<Transfer> {
+        let file = self.files.get(segment)?;
         let is_aligned = offset.is_multiple_of(BLOCK as u64) && length.is_multiple_of(BLOCK);
         let fits = offset + length as u64 <= self.segment_bytes;
         assert!(is_aligned && fits, "{length} bytes at {offset} of {segment}");
         let mut memory = self.spares.pop().unwrap_or_default();
         memory.make_room(length);
-        Transfer { tag, is_write: false, file, offset, memory, length }
+        Ok(Transfer { tag, is_write: false, file, offset, memory, length })
     }
 }

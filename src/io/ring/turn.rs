@@ -13,7 +13,7 @@ use super::resp_listener::RespListener;
 use super::socket::Socket;
 use super::sockets::Token;
 use crate::security::Port;
-use crate::system::{Completion, allocator, cpus};
+use crate::system::{Completion, allocator, cpus, die};
 
 /// Letters taken from one core in one turn, at most.
 const LETTERS_MAX: usize = 1_024;
@@ -160,6 +160,9 @@ impl Core {
         }
         for write in effects.log_writes.drain(..) {
             self.disk.write(write);
+        }
+        if let Some(error) = &effects.log_unreadable {
+            die("reading the log to apply it", error);
         }
         for read in effects.log_reads.drain(..) {
             self.disk.read(read);

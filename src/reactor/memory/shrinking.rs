@@ -1,7 +1,8 @@
 //! A state that has shrunk much gets a snapshot.
 //!
 //! A node that restarts goes through each group's sizes since its last snapshot, and each group at its own pace. Groups
-//! that had the same memory one after the other would then need it all at once.
+//! that had the same memory one after the other would then need it all at once. And the old snapshot would keep its
+//! space on the disk.
 
 use crate::core::Core;
 use crate::effects::Effects;
@@ -27,6 +28,9 @@ impl Replica {
 
     fn has_shrunk(&self, core: &Core) -> bool {
         let each = core.config.memory_max / SHRUNK_PART / core.memory.node_replicas();
+        let short_log =
+            core.config.segment_bytes.saturating_mul(core.config.live_segments_max as u64);
+        let each = each.min(short_log);
         self.room.peak.saturating_sub(self.counted.state) > each.max(self.counted.state / 2)
     }
 }

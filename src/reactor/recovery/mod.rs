@@ -6,6 +6,7 @@
 pub(crate) mod first_start;
 pub(crate) mod losses;
 pub(crate) mod lost_quorum;
+pub(crate) mod outline;
 
 use std::collections::BTreeMap;
 
@@ -13,14 +14,12 @@ use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{ClusterVersion, GroupId, Index, Micros, NodeId, SlotSet, Time};
 use sunstar_kv::Machine;
 use sunstar_placement::{FIRST_EPOCH, GroupInfo, ShardMap};
-use sunstar_raft::{
-    self as raft, Configuration, Doubt, HardState, Raft, RaftConfig, SnapshotMeta, Stored,
-};
+use sunstar_raft::{Configuration, Doubt, HardState, Raft, RaftConfig, SnapshotMeta, Stored};
 use sunstar_wal::{self as wal, RecoveredGroup};
 
 use self::losses::Losses;
+use self::outline::Outlined;
 use crate::config::{ReactorConfig, RecoverError};
-use crate::convert;
 use crate::convert::map::first_configuration;
 use crate::core::Core;
 use crate::replica::Replica;
@@ -314,12 +313,15 @@ fn replica(
     if begins_anew {
         log.entries.clear();
     }
-    let entries = entries_after(info.id, &meta, log)?;
+    let Outlined { entries, first, lengths } = entries_after(info.id, &meta, log)?;
     let stored = Stored { hard_state, snapshot: meta, entries, doubt };
     let raft_config = raft_config(config, info.id, Some(info.preferred_leader));
     // The host draws the seed anew for each start of the process.
     let life = raft_config.seed;
-    let raft = start_raft(now, raft_config, stored, life);
+    let mut raft = start_raft(now, raft_config, stored, life);
+    if let Some(first) = first {
+        raft.leave_on_disk(first, &lengths);
+    }
     let mut replica = Replica::new(info.id, raft, machine);
     replica.take_place(cut);
     Ok(replica)
@@ -344,7 +346,7 @@ fn entries_after(
     group: GroupId,
     meta: &SnapshotMeta,
     log: RecoveredGroup,
-) -> Result<Vec<raft::Entry>, RecoverError> {
+) -> Result<Outlined, RecoverError> {
     let reset = log.reset.map_or(meta.index, |mark| mark.index);
     let first = log.entries.first().map_or(meta.index, |entry| entry.index.previous());
     let begins = reset.max(first);
@@ -352,8 +354,7 @@ fn entries_after(
         return Err(RecoverError::Gap { group, first: begins.next(), snapshot: meta.index });
     }
     let after = log.entries.into_iter().filter(|record| record.index > meta.index);
-    let entries = after.map(convert::entry_of).collect::<Option<_>>();
-    entries.ok_or(RecoverError::LaterVersion { group })
+    Outlined::of(after).ok_or(RecoverError::LaterVersion { group })
 }
 
 /// The position before a group's first entry. A founder's replica has the founders as its

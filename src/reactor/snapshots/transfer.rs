@@ -65,6 +65,7 @@ impl Replica {
         } else {
             self.place(&core.map)
         };
+        core.retention.keep_for(self.group, to, place.0.index);
         let stream = core.snapshot_of(self, place);
         let name = (core.next_number(), self.raft.term());
         core.snapshots.sendings.begin(now, (self.group, to), name, stream);
@@ -108,6 +109,7 @@ impl Replica {
     ) {
         let sender = Sender { node: from, term, transfer: chunk.transfer };
         let current = term == self.raft.term();
+        self.raft.snapshot_offered(chunk.index, chunk.term, &mut self.output);
         let wanted = self.wants_state(chunk.index);
         if current && !wanted {
             self.step(now, raft::Input::SnapshotRefused { from });

@@ -1,12 +1,14 @@
 //! The core's log: making entries durable, reading them back, and freeing their memory and segments.
 //!
 //! The log itself is in `state::storage`. Offers to release what waited for a write (`durable`), to read entries back
-//! (`old_entries`) and to free segments (`rewriting`) once there are too many (`length`). `disk_full` says what goes on
-//! without room.
+//! (`old_entries`, `loading`) and to free segments (`rewriting`) once there are too many (`length`) and no follower needs
+//! them (`laggards`). `disk_full` says what goes on without room.
 
 pub(crate) mod disk_full;
 pub(crate) mod durable;
+mod laggards;
 pub(crate) mod length;
+mod loading;
 pub(crate) mod old_entries;
 mod replay;
 pub(crate) mod rewriting;

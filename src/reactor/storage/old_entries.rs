@@ -15,6 +15,8 @@
 use sunstar_base::{GroupId, Index, NodeId, Time};
 use sunstar_raft as raft;
 
+use super::laggards::is_snapshot_cheaper;
+use super::loading::{begin_loading, loaded};
 use super::rewriting::rewrite_read;
 use crate::convert;
 use crate::effects::Effects;
@@ -30,51 +32,60 @@ const READ_BYTES_MAX: usize = 256 << 10;
 
 /// Begins the waiting reads of the log, a few at a time.
 pub(crate) fn read_old_entries(host: &mut Host, now: Time, effects: &mut Effects) {
+    if host.core.retention.failure.is_some() {
+        effects.log_unreadable = host.core.retention.failure.take();
+    }
+    if let Some(stretch) = begin_loading(host) {
+        effects.log_reads.push(host.core.retention.old_entries.begin(Wanted::Payloads, stretch));
+    }
     while host.core.retention.old_entries.reading.len() < READS_MAX
         && let Some(wanted) = host.core.retention.old_entries.waiting.pop_front()
     {
-        let cheaper = is_snapshot_cheaper(host, wanted);
-        let log = host.core.persistence.log_mut();
         let stretch = match wanted {
-            Wanted::Entries { .. } if cheaper => None,
-            Wanted::Entries { group, from, .. } => log.begin_read(group, from, READ_BYTES_MAX),
-            Wanted::Copies(from) => log.begin_rewrite(from, READ_BYTES_MAX),
+            Wanted::Entries { group, from, .. } if is_snapshot_cheaper(host, group, from) => None,
+            Wanted::Entries { group, from, .. } => {
+                host.core.persistence.log_mut().begin_read(group, from, READ_BYTES_MAX)
+            }
+            Wanted::Copies(from) => {
+                host.core.persistence.log_mut().begin_rewrite(from, READ_BYTES_MAX)
+            }
+            Wanted::Payloads => unreachable!("loading begins its own reads"),
         };
         match (stretch, wanted) {
             (Some(stretch), _) => {
                 effects.log_reads.push(host.core.retention.old_entries.begin(wanted, stretch));
             }
+            // The entry was just copied, and can be read once that write has ended.
+            (None, _) if is_unloaded(host, wanted) => {
+                return host.core.retention.old_entries.want(wanted);
+            }
             (None, Wanted::Entries { group, from, to }) => {
                 entries_read(host, now, group, (to, from), Vec::new());
             }
-            (None, Wanted::Copies(_)) => rewrite_read(&mut host.core, None),
+            (None, _) => rewrite_read(&mut host.core, None),
         }
     }
 }
 
-/// Whether a follower had better be sent a snapshot than the entries it lacks.
-fn is_snapshot_cheaper(host: &Host, wanted: Wanted) -> bool {
-    let Wanted::Entries { group, from, .. } = wanted else { return false };
-    // A further lane's snapshot is small, but the follower would then need the group's whole state.
-    let Some(i) = host.position(group).filter(|_| group.lane() == 0) else { return false };
-    let (replica, log) = (&host.replicas[i], host.core.persistence.log());
-    // A merged state may not have reached the wanted entries of this log.
-    let covered = replica.covers(group);
-    if covered <= from {
-        return false;
-    }
-    let rest = log.span_from(group, covered.next()).unwrap_or_default();
-    let saved = log.span_from(group, from).map(|span| span.saturating_sub(rest));
-    let in_memory = host.core.config.entries_memory_max;
-    saved.is_some_and(|saved| prefers_snapshot(saved, replica.machine.bytes(), in_memory))
+/// Whether a read is of entries that are neither in memory nor applied, so that no snapshot can stand in for them.
+fn is_unloaded(host: &Host, wanted: Wanted) -> bool {
+    let Wanted::Entries { group, from, .. } = wanted else {
+        return matches!(wanted, Wanted::Payloads);
+    };
+    let unloaded = host.position(group).and_then(|i| host.replicas[i].raft.unloaded());
+    unloaded.is_some_and(|it| it.contains(&from))
 }
 
-/// Passes the entries of a finished read to the follower's Raft, or to the rewriting of a segment.
+/// Passes the entries of a finished read to whoever has wanted them.
 pub(crate) fn log_read(host: &mut Host, now: Time, read: u64, bytes: &[u8]) {
     let (wanted, stretch) = host.core.retention.old_entries.end(read);
     host.core.persistence.log_mut().end_read(&stretch);
     let found = stretch.decode(bytes);
     match wanted {
+        _ if found.is_err() && is_unloaded(host, wanted) => {
+            host.core.retention.failure = found.err()
+        }
+        Wanted::Payloads => loaded(host, found.unwrap_or_default()),
         Wanted::Copies(_) => rewrite_read(&mut host.core, Some((&stretch, found))),
         Wanted::Entries { group, from, to } => {
             let records = found.unwrap_or_else(|error| {
@@ -98,34 +109,5 @@ fn entries_read(
 ) {
     if let Some(i) = host.position(group) {
         host.step_raft(now, i, raft::Input::EntriesRead { to, from, entries });
-    }
-}
-
-/// Whether sending a `state` of that many bytes beats reading `span` bytes of log. A state is sent
-/// whole and replaces the follower's, so it must be far smaller. The `in_memory` bytes of log need
-/// no reading, and do not count.
-fn prefers_snapshot(span: u64, state: u64, in_memory: u64) -> bool {
-    span > SPAN_RATIO * state + in_memory
-}
-
-/// How many times the state's size the log must have before a snapshot is preferred.
-const SPAN_RATIO: u64 = 2;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_snapshot_is_sent_where_it_is_far_less() {
-        const MIB: u64 = 1 << 20;
-        for (span, state, expected) in [
-            (95 * MIB, 5 * MIB, true),
-            (95 * MIB, 40 * MIB, false),
-            (42 * MIB, 5 * MIB, false),
-            (40 * MIB, 0, true),
-            (30 * MIB, 0, false),
-        ] {
-            assert_eq!(prefers_snapshot(span, state, 32 * MIB), expected, "{span} for {state}");
-        }
     }
 }

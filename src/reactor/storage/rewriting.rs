@@ -22,7 +22,8 @@
 use sunstar_base::{GroupId, Time};
 use sunstar_wal::{BatchNumber, EntryRecord, Holder, LogError, SegmentId, Stretch};
 
-use super::length::is_too_long;
+use super::laggards::review_laggards;
+use super::length::{is_too_long, segments_afforded};
 use super::replay::cover_costly;
 use super::skipped::cover_skipped;
 use crate::core::Core;
@@ -45,6 +46,9 @@ const SNAPSHOT_PART: u64 = 64;
 /// Goes on with the snapshot being written, begins one that is due, and frees the oldest segment if
 /// there are too many.
 pub(crate) fn free_segments(host: &mut Host, now: Time, effects: &mut Effects) {
+    if host.core.retention.has_new_laggard {
+        review_laggards(host);
+    }
     go_on_making(host, now, effects);
     if host.core.snapshots.can_make(now) {
         begin_install(host, now, effects);
@@ -61,7 +65,7 @@ pub(crate) fn free_segments(host: &mut Host, now: Time, effects: &mut Effects) {
     }
     let can_make = host.core.snapshots.can_make(now);
     let log = host.core.persistence.log();
-    let enough = !is_too_long(host);
+    let enough = !is_too_long(&host.core);
     if host.core.retention.rewriting.is_some() {
         go_on_rewriting(host);
     } else if let Some(oldest) = log.oldest_segment()
@@ -75,8 +79,7 @@ pub(crate) fn free_segments(host: &mut Host, now: Time, effects: &mut Effects) {
 fn go_on_making(host: &mut Host, now: Time, effects: &mut Effects) {
     let core = &mut host.core;
     // A slow snapshot keeps its log and the values that are overwritten for longer. Writes wait if either runs out of room.
-    let is_urgent =
-        core.snapshots.piece_due && (core.retention.segments_afforded == 0 || core.is_hurried());
+    let is_urgent = core.snapshots.piece_due && (segments_afforded(core) == 0 || core.is_hurried());
     let (_, logged, _) = core.persistence.totals();
     if !core.snapshots.rests(now, logged, is_urgent) {
         core.snapshots.write_due_piece(effects);
@@ -97,6 +100,8 @@ fn free_segment(host: &mut Host, now: Time, segment: SegmentId, effects: &mut Ef
     let is_better_covered = |(bytes, i): (usize, usize)| bytes as u64 > snapshot_cost(host, i);
     if little && readable && !heaviest.is_some_and(is_better_covered) {
         begin_rewriting(host, segment);
+    } else if holders.iter().any(|holder| is_replay_awaited(host, holder.group)) {
+        // A snapshot in the middle of a replay would free only a part, and keep all that the rest overwrites.
     } else if let Some((_, i)) = heaviest {
         // A suspended replica gets its snapshot in the turn in which its call ends.
         if !host.replicas[i].machine.is_suspended() {
@@ -109,6 +114,17 @@ fn free_segment(host: &mut Host, now: Time, segment: SegmentId, effects: &mut Ef
     } else if readable {
         begin_rewriting(host, segment);
     }
+}
+
+/// Whether a group has yet to apply much of its log, and is doing so or can be waited for.
+fn is_replay_awaited(host: &Host, group: GroupId) -> bool {
+    host.position(group).is_some_and(|i| {
+        let (replica, retention) = (&host.replicas[i], &host.core.retention);
+        let goes_on = retention.is_loading
+            || replica.has_more_to_apply()
+            || replica.next_to_load(&host.core).is_some();
+        replica.raft.unloaded().is_some() && (goes_on || retention.has_disk_room)
+    })
 }
 
 fn begin_rewriting(host: &mut Host, segment: SegmentId) {

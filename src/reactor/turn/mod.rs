@@ -243,6 +243,7 @@ impl Reactor {
             replica.note_log_time(now);
             replica.tell_state(&core, now);
         }
+        core.retention.unloaded = (0..replicas.len()).collect();
         let versions = replicas.iter().map(|replica| replica.machine.version());
         let in_force = versions.max().unwrap_or_default();
         core.peers.versions = Versions { knows: ClusterVersion::NEWEST, in_force };

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, GroupId, Index};
 use sunstar_placement::ShardMap;
-use sunstar_wal::{LogConfig, RecoveredGroup, Superblock, Transcript, TranscriptStep};
+use sunstar_wal::{Abridgement, LogConfig, RecoveredGroup, Superblock, Transcript, TranscriptStep};
 
 use super::contents::Contents;
 use super::snapshots::snapshots_in;
@@ -70,7 +70,8 @@ impl Disk {
         let mut homes: Vec<Home> = (0..settings.smp).map(|_| Home::default()).collect();
         let home = |group| usize::from(ShardMap::home_core(group, settings.smp).0);
         for (core, files) in (0..superblock.smp).map(CoreId).zip(self.cores()) {
-            let log = read_log(core, &files.volume, superblock.log_config(core))?;
+            let log =
+                read_log(core, &files.volume, superblock.log_config(core), Abridgement::default())?;
             // Of a group that is at home elsewhere, nothing here ever counted.
             let is_ours = |group: GroupId| ShardMap::home_core(group, superblock.smp) == core;
             let newest: VecMap<GroupId, Index> = snapshots_in(&files.volume).into_iter().collect();

@@ -4,7 +4,7 @@ use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{ClusterId, CoreId, GroupId, Incarnation, Index, NodeId};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::map_bytes::MapBytesError;
-use sunstar_reactor::{LoadedSnapshot, RecoverError, Recovered};
+use sunstar_reactor::{LoadedSnapshot, RecoverError, Recovered, outlines_beyond};
 use sunstar_wal::{
     self as wal, BLOCK, LogConfig, LogError, Recovery, SegmentId, Superblock, SuperblockError,
 };
@@ -234,7 +234,10 @@ impl CoreFiles {
 
 /// Reads what a core's directory holds.
 fn recover(core: CoreId, volume: &Volume, config: LogConfig) -> Result<Recovered, Refusal> {
-    let mut recovered = Recovered { log: read_log(core, volume, config)?, ..Recovered::default() };
+    // So little that most starts leave payloads on the disk.
+    let outlines = outlines_beyond(config.seed % (8 << 10));
+    let mut recovered =
+        Recovered { log: read_log(core, volume, config, outlines)?, ..Recovered::default() };
     let newest: VecMap<GroupId, Index> = snapshots_in(volume).into_iter().collect();
     for (group, index) in newest {
         let name = FileName::Snapshot(group, index);
@@ -253,10 +256,12 @@ pub(super) fn read_log(
     core: CoreId,
     volume: &Volume,
     config: LogConfig,
+    abridgement: wal::Abridgement,
 ) -> Result<wal::Recovered, Refusal> {
     let segments = segments_in(volume);
     let log = |source| Refusal::Log { core, source };
-    let mut recovery = Recovery::with_mark(config, &end_mark::read(volume, config));
+    let mut recovery =
+        Recovery::with_mark(config, &end_mark::read(volume, config)).abridged(abridgement);
     feed(core, volume, &segments, &mut recovery)?;
     if let Some(mut second) = recovery.second_reading() {
         feed(core, volume, &segments, &mut second)?;

@@ -62,6 +62,9 @@ impl Cluster {
     }
 
     pub(super) fn perform(&mut self, id: NodeId, effects: Effects) {
+        if effects.log_unreadable.is_some() {
+            return self.crash(id);
+        }
         for send in effects.peer_sends {
             self.trace = crc32c_append(self.trace, &send.bytes);
             *self.sent.entry((id, send.to.node)).or_default() += send.bytes.len() as u64;

@@ -5,9 +5,10 @@ pub(crate) mod persistence;
 mod segment_waits;
 mod trailing;
 
-use sunstar_base::{GroupId, Index};
+use sunstar_base::collections::VecMap;
+use sunstar_base::{GroupId, Index, NodeId};
 use sunstar_raft::{self as raft, Raft};
-use sunstar_wal::{BatchNumber, EntryRecord, SegmentId};
+use sunstar_wal::{BatchNumber, EntryRecord, LogError, SegmentId};
 
 use self::old_entries::{OldEntries, Wanted};
 use self::trailing::Trailing;
@@ -25,8 +26,18 @@ pub(crate) struct Retention {
     pub unreadable: Option<SegmentId>,
     /// Instructions that entries have taken since the cost of a replay was last added up.
     pub recent_work: u64,
-    /// Segments that the size of the state, the memory and the free space allow the log (`storage::length`); 0 until those are known.
-    pub segments_afforded: usize,
+    /// Whether the volume has room for long logs beside the node's snapshots (`storage::length`); not until that is known.
+    pub has_disk_room: bool,
+    /// The followers that are catching up, each with the first entry that is kept for it (`storage::laggards`).
+    pub laggards: VecMap<(GroupId, NodeId), Index>,
+    /// Whether the log has yet to be told of one of those.
+    pub has_new_laggard: bool,
+    /// The positions of the replicas whose payloads recovery has left on the disk (`storage::loading`).
+    pub unloaded: Vec<usize>,
+    /// Whether a read of those payloads is in flight.
+    pub is_loading: bool,
+    /// Why such payloads cannot be read, until the driver is told.
+    pub failure: Option<LogError>,
 }
 
 impl Retention {
@@ -39,7 +50,16 @@ impl Retention {
     pub(crate) fn read_back(&mut self, group: GroupId, output: &mut raft::Output) {
         for raft::EntriesRequest { to, from, .. } in output.entries_wanted.drain(..) {
             self.old_entries.want(Wanted::Entries { group, from, to });
+            if !self.laggards.contains_key(&(group, to)) {
+                self.keep_for(group, to, from);
+            }
         }
+    }
+
+    /// Has the log keep the entries of `group` from `from` on, until the follower `to` has them.
+    pub(crate) fn keep_for(&mut self, group: GroupId, to: NodeId, from: Index) {
+        self.laggards.insert((group, to), from);
+        self.has_new_laggard = true;
     }
 
     /// Bytes of applied entries in memory.

@@ -15,6 +15,8 @@ pub(crate) enum Wanted {
     Entries { group: GroupId, from: Index, to: NodeId },
     /// Entries to be written again, from this batch of the oldest segment on.
     Copies(BatchNumber),
+    /// Payloads that recovery has left on the disk. Such a read never waits.
+    Payloads,
 }
 
 /// The reads of the log that wait or are in flight.

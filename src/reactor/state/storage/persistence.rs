@@ -81,6 +81,8 @@ pub(crate) struct Persistence {
     gives_way: bool,
     /// Segments to remove.
     removals: Vec<wal::SegmentId>,
+    /// Whether the next turn is to write a batch that says which segments were given up.
+    announces_releases: bool,
     scratch: Vec<wal::Write>,
     wanted: Vec<wal::SegmentId>,
     /// Batches and bytes issued since start, for the status.
@@ -109,6 +111,7 @@ impl Persistence {
             retry_at: None,
             gives_way: false,
             removals: Vec::new(),
+            announces_releases: false,
             scratch: Vec::new(),
             wanted: Vec::new(),
             batches: 0,
@@ -193,6 +196,12 @@ impl Persistence {
         if self.seal_at.is_some_and(|at| at <= now) {
             self.seal_window(now);
         }
+        if std::mem::take(&mut self.announces_releases)
+            && let Some(batch) = self.log.seal_releases(&mut self.scratch)
+        {
+            self.newest = batch;
+            self.batches += 1;
+        }
         self.attach_releases();
         self.hand_out_writes(effects);
         effects.segment_removals.append(&mut self.removals);
@@ -242,8 +251,18 @@ impl Persistence {
         self.removals.extend(self.log.give_back_untouched());
     }
 
+    /// Gives back the spare segments by which the log has more than `files_max`, but for the few that any log keeps.
+    pub(crate) fn shed_spares(&mut self, files_max: u64) {
+        self.removals.extend(std::iter::from_fn(|| self.log.give_back_beyond(files_max)));
+        // A segment becomes a spare by the next batch, and an idle log writes none.
+        self.announces_releases = self.log.has_releases_beyond(files_max);
+    }
+
     /// When the log next needs a turn.
     pub(crate) fn deadline(&self) -> Option<Time> {
+        if self.announces_releases || !self.removals.is_empty() {
+            return Some(Time(0));
+        }
         self.seal_at.into_iter().chain(self.retry_at).chain(self.write_due()).min()
     }
 

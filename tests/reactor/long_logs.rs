@@ -1,0 +1,97 @@
+//! Restarts from logs whose payloads stay on the disk until they are applied.
+
+use sunstar::base::{GroupId, NodeId};
+use sunstar::wire::client::OperationKind;
+
+use super::client::{Client, key_of};
+use super::cluster::Cluster;
+
+const VALUE_BYTES: usize = 8_000;
+const WRITES: usize = 480;
+const IN_MEMORY: u64 = 512 << 10;
+
+fn value(number: usize) -> Vec<u8> {
+    format!("{number:8}").repeat(VALUE_BYTES / 8).into_bytes()
+}
+
+/// A cluster that takes no snapshot.
+fn cluster(nodes: u64, groups: u32) -> Cluster {
+    let mut cluster = Cluster::new(nodes, groups, 1 << 20, 1);
+    (cluster.live_segments_max, cluster.entries_memory_max) = (100, IN_MEMORY);
+    cluster.restart_all();
+    cluster.run_until(5_000, |it| it.leader(GroupId(groups)).is_some() && it.is_settled());
+    cluster
+}
+
+/// Writes to the groups in turn. Returns the group and the key of each value.
+fn fill(cluster: &mut Cluster, groups: u32) -> Vec<(GroupId, String)> {
+    let open = |id: u32| (GroupId(id), Client::open(cluster, id.into(), GroupId(id)));
+    let mut clients: Vec<_> = (1..=groups).map(open).collect();
+    let write = |number: usize| {
+        let (group, client) = &mut clients[number % groups as usize];
+        let key = key_of(cluster, *group, &format!("k{number}-"));
+        client.write(cluster, OperationKind::Put, &key, &value(number));
+        (*group, key)
+    };
+    (0..WRITES).map(write).collect()
+}
+
+fn assert_all_there(cluster: &mut Cluster, keys: &[(GroupId, String)]) {
+    cluster.run_until(5_000, Cluster::is_settled_and_up);
+    cluster.assert_replicas_agree();
+    for (number, (group, key)) in keys.iter().enumerate() {
+        let read = Client::reader(100 + number as u64, *group).get(cluster, key);
+        assert!(read == Some(value(number)), "write {number}");
+    }
+}
+
+#[test]
+fn a_restart_holds_little_of_its_log_and_reads_it_once_for_all_groups() {
+    let [one, many] = [1, 12].map(|groups| {
+        let (mut cluster, id) = (cluster(1, groups), NodeId(1));
+        let keys = fill(&mut cluster, groups);
+        cluster.entries_memory_max = 2 * IN_MEMORY;
+        cluster.restart_all();
+        let mut left = vec![cluster.reactor(id).replay().left];
+        cluster.run_until(5_000, |cluster| {
+            let held = cluster.brief_status(id).entries_in_memory_bytes;
+            assert!(held < 3 * IN_MEMORY, "{held} bytes of {groups} groups");
+            left.push(cluster.reactor(id).replay().left);
+            left.last() == Some(&0)
+        });
+        left.dedup();
+        assert!(left.len() > 20, "its progress shows: {left:?}");
+        assert_all_there(&mut cluster, &keys);
+        cluster.status(id).log_reads
+    });
+    assert!(many < one + one / 2, "{one} reads for one group, {many} for twelve");
+}
+
+/// The leader can commit nothing, and so load nothing, before the follower has all of its log.
+#[test]
+fn a_leader_sends_entries_that_it_has_not_loaded() {
+    let mut cluster = cluster(3, 1);
+    cluster.crash(NodeId(3));
+    let keys = fill(&mut cluster, 1);
+    for id in [NodeId(1), NodeId(2)] {
+        cluster.crash(id);
+    }
+    for id in [NodeId(1), NodeId(3)] {
+        cluster.start(id);
+    }
+    cluster.run_until(5_000, |cluster| cluster.brief(NodeId(3))[0].keys == WRITES as u64);
+    assert_eq!(cluster.status(NodeId(3)).snapshots, 0);
+    cluster.start(NodeId(2));
+    assert_all_there(&mut cluster, &keys);
+}
+
+#[test]
+fn damage_between_the_two_readings_ends_the_process_and_is_repaired() {
+    let (mut cluster, id) = (cluster(3, 1), NodeId(3));
+    let keys = fill(&mut cluster, 1);
+    cluster.restart_all();
+    cluster.damage(id, &value(WRITES / 2));
+    cluster.run_until(5_000, |cluster| !cluster.is_up(id));
+    cluster.start(id);
+    assert_all_there(&mut cluster, &keys);
+}
