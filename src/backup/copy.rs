@@ -3,18 +3,13 @@
 use std::collections::VecDeque;
 
 use sunstar_base::collections::VecMap;
-use sunstar_base::{GroupId, Index, Slot, WallTime};
+use sunstar_base::{GroupId, Index, NodeId, Slot, WallTime};
 use sunstar_wire::backup::{BackupStep, FETCH_SLOTS_MAX, Fetch, Fetched, IMAGE_LIFETIME};
 
 use crate::chain::{Chain, Cut, Damage, Identity, PART_BYTES, Writer};
 use crate::cut::{Cutter, Moment};
 use crate::host::{BackupError, Host, Progress, Question, Replica, ask};
-
-/// Groups that are asked at once.
-const GROUPS_MAX: usize = 16;
-
-/// Bytes asked of those together. A core serves no client while it encodes its share.
-const EXCHANGE_BYTES: usize = 512 << 10;
+use crate::rotation::Rotation;
 
 /// A backup that cuts are added to.
 pub struct Backup {
@@ -99,31 +94,38 @@ impl Backup {
 
     fn copy(&mut self, host: &mut dyn Host, moment: &Moment) -> Result<(), BackupError> {
         let mut tasks = self.tasks(moment);
-        let mut turns: VecDeque<Replica> = tasks.keys().copied().collect();
-        let mut renewed = moment.time;
-        while !turns.is_empty() {
-            let sources: Vec<_> = turns.drain(..turns.len().min(GROUPS_MAX)).collect();
-            let bytes = u32::try_from(EXCHANGE_BYTES / sources.len()).expect("a small constant");
+        let mut slots_left: usize = tasks.values().map(|task| task.slots.len()).sum();
+        let (mut rotation, mut renewed) = (Rotation::default(), moment.time);
+        tasks.keys().for_each(|&source| rotation.push_back(source));
+        while let Some(shares) = rotation.take_next(host.exchange_bytes_max()) {
+            let sources: Vec<_> = shares.keys().copied().collect();
             let responses = ask(host, &sources, |source| {
                 let (Task { slots, piece }, index) =
                     (&tasks[&source], moment.images[&source].index);
                 let stored = |&slot| (slot, self.writer.chain().content_hash(slot));
                 let slots = slots.iter().take(FETCH_SLOTS_MAX).map(stored).collect();
-                let fetch = Fetch { index, bytes, piece: *piece, slots };
+                let fetch = Fetch { index, bytes: shares[&source], piece: *piece, slots };
                 Question::Step(self.id, BackupStep::Fetch(fetch))
             });
-            let (mut whole_bytes, mut is_hurried) = (0, false);
+            let (mut paced, mut is_hurried) = (VecMap::<NodeId, usize>::new(), false);
             for (source, response) in sources.into_iter().zip(responses) {
                 let task = tasks.get_mut(&source).expect("each turn has its task");
-                let response = response?;
+                let (response, before) = (response?, task.slots.len());
                 let bytes = self.accept(host, (source, task), &response.value)?;
                 is_hurried |= response.is_hurried;
-                whole_bytes += bytes;
-                turns.extend((!task.slots.is_empty()).then_some(source));
+                *paced.entry(source.node).or_default() += bytes;
+                slots_left -= before - task.slots.len();
+                if task.slots.len() == before {
+                    rotation.push_front(source);
+                } else if !task.slots.is_empty() {
+                    rotation.push_back(source);
+                }
             }
-            let slots_left = tasks.values().map(|task| task.slots.len()).sum();
-            let whole_bytes = if is_hurried { 0 } else { whole_bytes };
-            host.progress(Progress { slots_left, whole_bytes })?;
+            if is_hurried {
+                paced.clear();
+            }
+            let node_bytes = paced.values().copied().max().unwrap_or(0);
+            host.progress(Progress { slots_left, whole_bytes: paced.values().sum(), node_bytes })?;
             self.renew(host, &mut renewed);
         }
         Ok(())

@@ -16,7 +16,7 @@
 //!
 //! This is the "double collect" of atomic snapshot algorithms.
 
-use sunstar_base::collections::{ColdSort, VecMap};
+use sunstar_base::collections::{ColdSort, VecMap, VecSet};
 use sunstar_base::{GroupId, Micros, NodeId, SLOT_COUNT, Slot, WallTime};
 use sunstar_wire::backup::{BackupStep, PAUSE_MAX, Pinned};
 use sunstar_wire::map::ClusterView;
@@ -94,9 +94,10 @@ impl Cutter {
         host: &mut dyn Host,
         map: &ClusterView,
     ) -> Result<(Vec<Replica>, Vec<Replica>), BackupError> {
-        self.sources.retain(|&group, (node, _)| {
-            map.groups.iter().any(|view| view.group == group && view.members.contains(node))
-        });
+        let members: VecMap<_, _> = map.groups.iter().map(|it| (it.group, &it.members)).collect();
+        let owners: VecSet<_> = map.slots.iter().map(|run| run.group).collect();
+        self.sources
+            .retain(|group, (node, _)| members.get(group).is_some_and(|it| it.contains(node)));
         let mut candidates: Vec<_> = self.sources().collect();
         for view in &map.groups {
             let leaders = view.other_leaders.iter().chain([&view.leader]);
@@ -113,7 +114,7 @@ impl Cutter {
             if let Some(source) = self.choose_source(host.now(), &up) {
                 sources.push(source);
                 paused.extend(up);
-            } else if map.slots.iter().any(|run| run.group == group) {
+            } else if owners.contains(&group) {
                 failure = probes.iter().find_map(|it| it.1.as_ref().err().cloned());
             }
         }

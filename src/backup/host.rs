@@ -9,6 +9,9 @@ use sunstar_wire::map::ClusterView;
 
 const DENIED: &str = "the user lacks a right: a backup takes `+@admin +get %R~*`";
 
+/// The most bytes that one exchange asks of a node. A core serves no client while it encodes its share.
+pub const NODE_BYTES: usize = 512 << 10;
+
 /// Does the I/O of a backup.
 pub trait Host {
     /// The date. It labels cuts and times retries; consistency does not depend on it.
@@ -22,6 +25,11 @@ pub trait Host {
 
     /// Sends all questions, then waits for the response to each, or the reason that there is none.
     fn exchange(&mut self, questions: &[(Replica, Question)]) -> Vec<Result<Response, String>>;
+
+    /// The most bytes that one exchange of a copy is to ask of all nodes together.
+    fn exchange_bytes_max(&self) -> usize {
+        NODE_BYTES
+    }
 
     /// Sends `questions` several times a second, also during exchanges, until `limit` has passed or this is called
     /// again. Nobody waits for their responses. A host that does not do this gets no cut amid slow commands.
@@ -65,6 +73,8 @@ pub struct Progress {
     pub slots_left: usize,
     /// Bytes received since the last report for slots that are copied whole, by sources that can wait.
     pub whole_bytes: usize,
+    /// The most of those bytes that came from one node.
+    pub node_bytes: usize,
 }
 
 /// A group on a node.

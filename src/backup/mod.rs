@@ -20,11 +20,12 @@ mod cut;
 mod host;
 mod marker;
 mod packing;
+mod rotation;
 #[cfg(test)]
 mod tests;
 
 pub use chain::{Chain, Cut, Damage, Identity, PART_BYTES_MAX, Part, part_name, part_number};
 pub use copy::Backup;
-pub use host::{BackupError, Host, Progress, Question, Replica, Response};
+pub use host::{BackupError, Host, NODE_BYTES, Progress, Question, Replica, Response};
 pub use marker::RESTORE_MARKER;
 pub use packing::{pack, unpack};

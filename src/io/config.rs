@@ -90,6 +90,8 @@ pub struct NodeConfig {
     pub exporter: Option<Exporter>,
     /// Takes scheduled backups.
     pub archiver: Option<Archiver>,
+    /// Bytes per second of a scheduled backup, or 0 for no limit. The default grows with the cluster.
+    pub backup_rate: Option<u64>,
 }
 
 /// Which of the kernel's interfaces a node does its I/O by. Files and durability are the same on both.
@@ -233,6 +235,7 @@ impl Default for NodeConfig {
             reloader: Reloader::default(),
             exporter: None,
             archiver: None,
+            backup_rate: None,
         }
     }
 }

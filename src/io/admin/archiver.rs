@@ -43,6 +43,8 @@ pub struct Source {
     pub tls: Option<ClientTls>,
     /// What the cluster holds besides its keys.
     pub roster: Roster,
+    /// Bytes per second of a scheduled backup, or 0 for no limit. The default grows with the cluster.
+    pub backup_rate: Option<u64>,
 }
 
 /// A cluster's users and settings: the answer to `GET /users`, and a record of a backup.

@@ -122,6 +122,7 @@ impl Core {
             credentials: Credentials::new(name, key),
             tls,
             roster,
+            backup_rate: self.node.config.backup_rate,
         }
     }
 

@@ -9,6 +9,7 @@ use sunstar_cli::failure::Failure;
 use sunstar_cli::{byte_size, span};
 
 use super::outage::Retries;
+use super::rate::Rate;
 use super::reading::Choice;
 use super::store::Store;
 
@@ -43,8 +44,7 @@ pub(super) fn copy_arguments() -> [Arg; 2] {
         .long("max-rate")
         .value_name("SIZE")
         .value_parser(byte_size::parse)
-        .default_value("32MiB")
-        .help("Bytes per second for copying whole slots, or 0 for no limit");
+        .help("Bytes per second for copying whole slots, or 0 for no limit; default: 32MiB from each node");
     [rate, timeout_argument().help("Give up after this long without progress")]
 }
 
@@ -97,8 +97,8 @@ pub(super) fn location(matches: &ArgMatches) -> &str {
     matches.get_one::<String>("location").expect("required")
 }
 
-pub(super) fn rate(matches: &ArgMatches) -> u64 {
-    *matches.get_one("max-rate").expect("it has a default")
+pub(super) fn rate(matches: &ArgMatches) -> Rate {
+    Rate::of(matches.get_one("max-rate").copied())
 }
 
 pub(super) fn timeout(matches: &ArgMatches) -> Duration {

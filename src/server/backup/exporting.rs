@@ -23,6 +23,7 @@ use super::arguments;
 use super::choosing::{self, Origin};
 use super::links::Links;
 use super::progress::{Ticker, date, note};
+use super::rate::Rate;
 use super::reading::Totals;
 use super::spool::Spool;
 use super::spooling::spool_cut;
@@ -114,7 +115,7 @@ fn write(matches: &ArgMatches) -> Result<Summary, Failure> {
 /// Why the file cannot be made.
 pub fn export_for_sync(source: &Source) -> Result<File, String> {
     let make = || {
-        let (spool, cut) = spool_cut(Links::of_node(source), 0, SYNC_TIMEOUT)?;
+        let (spool, cut) = spool_cut(Links::of_node(source), Rate::Unlimited, SYNC_TIMEOUT)?;
         let file = tempfile::tempfile().map_err(no_room)?;
         let dialect =
             Dialect { has_functions: true, is_for_redis_8_8: false, is_for_valkey: false };

@@ -9,6 +9,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use sunstar_admin::Source;
 use sunstar_backup::{Question, Replica, Response};
 use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
@@ -63,6 +64,9 @@ pub(super) struct Links {
 impl Links {
     /// The links to the cluster that the command line names.
     pub(super) fn new(master: &Master) -> Result<Self, Failure> {
+        // A large cluster has more cores than the 1,024 descriptors that a shell usually allows.
+        let maximum = getrlimit(Resource::Nofile).maximum;
+        _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
         let addresses =
             master.view()?.nodes.into_iter().map(|it| (it.node, it.client_address)).collect();
         let access = connection::access().clone().with_cluster(master.cluster()?);

@@ -18,6 +18,7 @@ mod listing;
 mod noting;
 mod outage;
 mod progress;
+mod rate;
 mod reading;
 mod restoring;
 mod retrying;

@@ -21,10 +21,8 @@ use self::child::Child;
 use self::messages::{Operation, TIMEOUT};
 pub use self::worker::maybe_run_worker;
 use super::links::Links;
+use super::rate::Rate;
 use super::taking::{Job, Sink, take_into};
-
-/// The default rate of `sunstar ctl backup`.
-const RATE: u64 = 32 << 20;
 
 /// How a node takes, verifies and deletes scheduled backups.
 pub const ARCHIVER: Archiver = || Box::new(ChildStores { child: None });
@@ -70,7 +68,8 @@ impl Stores for ChildStores {
 
     fn take(&mut self, source: Source, location: &str) -> Result<(WallTime, u64), String> {
         let (links, roster) = (Links::of_node(&source), source.roster);
-        let job = Job { rate: RATE, timeout: TIMEOUT, roster, follower: None };
+        let job =
+            Job { rate: Rate::of(source.backup_rate), timeout: TIMEOUT, roster, follower: None };
         let (cut, bytes) = take_into(links, Upload { stores: self, location }, job)
             .map_err(|failure| failure.text)?;
         Ok((cut.time, bytes))

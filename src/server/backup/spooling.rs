@@ -11,6 +11,7 @@ use sunstar_wire::map::ClusterView;
 
 use super::links::Links;
 use super::progress::{Ticker, now, sleep_until, wall};
+use super::rate::Rate;
 use super::retrying::FailedAttempt;
 use super::spool::Spool;
 
@@ -18,17 +19,16 @@ struct Spooling {
     links: Links,
     chain: Chain,
     spool: Spool,
-    /// Bytes per second; 0 is no limit.
-    rate: u64,
+    rate: Rate,
     /// When data last came.
     progressed: Instant,
     ticker: Ticker,
 }
 
-/// Copies at `rate` bytes per second, unless that is 0. Tries until `timeout` has passed without progress.
+/// Tries until `timeout` has passed without progress.
 pub(super) fn spool_cut(
     mut links: Links,
-    rate: u64,
+    rate: Rate,
     timeout: Duration,
 ) -> Result<(Spool, Cut), Failure> {
     let cluster = links.map().map_err(Failure::unreachable)?.cluster;
@@ -70,6 +70,10 @@ impl Host for Spooling {
         self.links.exchange(questions)
     }
 
+    fn exchange_bytes_max(&self) -> usize {
+        self.rate.exchange_bytes_max()
+    }
+
     fn repeat(&mut self, questions: &[(Replica, Question)], limit: Micros) {
         self.links.repeat(questions, limit);
     }
@@ -81,8 +85,7 @@ impl Host for Spooling {
     }
 
     fn progress(&mut self, progress: Progress) -> Result<(), BackupError> {
-        let micros = (progress.whole_bytes as u64 * 1_000_000).checked_div(self.rate);
-        sleep_until(self.progressed + Duration::from_micros(micros.unwrap_or(0)));
+        sleep_until(self.progressed + self.rate.time_for(progress));
         self.progressed = now();
         let done = usize::from(SLOT_COUNT) - progress.slots_left;
         self.ticker.tick(|| format!("copying: {done} of {SLOT_COUNT} slots"));

@@ -22,6 +22,7 @@ use super::links::Links;
 use super::noting::{Follower, Notes};
 use super::outage::Retries;
 use super::progress::{Ticker, date, note, now, size, sleep_until, wall};
+use super::rate::Rate;
 use super::retrying::FailedAttempt;
 use super::store::Store;
 use super::summary::{Summary, describe};
@@ -32,8 +33,7 @@ const CUT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How a backup is taken.
 pub(super) struct Job {
-    /// Bytes per second, or 0.
-    pub(super) rate: u64,
+    pub(super) rate: Rate,
     /// How long it tries without progress.
     pub(super) timeout: Duration,
     /// Without settings, the cluster may go back to a release that reads only format 1. So that is written.
@@ -141,8 +141,7 @@ impl Sink for Store {
 struct Run<S> {
     store: S,
     links: Links,
-    /// Bytes per second; 0 is no limit.
-    rate: u64,
+    rate: Rate,
     /// Whether parts have format 2, and the users and settings that they hold.
     packs: bool,
     roster: Roster,
@@ -261,6 +260,10 @@ impl<S: Sink> Host for Run<S> {
         self.links.exchange(questions)
     }
 
+    fn exchange_bytes_max(&self) -> usize {
+        self.rate.exchange_bytes_max()
+    }
+
     fn repeat(&mut self, questions: &[(Replica, Question)], limit: Micros) {
         self.links.repeat(questions, limit);
     }
@@ -277,8 +280,7 @@ impl<S: Sink> Host for Run<S> {
     }
 
     fn progress(&mut self, progress: Progress) -> Result<(), BackupError> {
-        let micros = (progress.whole_bytes as u64 * 1_000_000).checked_div(self.rate);
-        sleep_until(self.progressed + Duration::from_micros(micros.unwrap_or(0)));
+        sleep_until(self.progressed + self.rate.time_for(progress));
         self.progressed = now();
         let (done, written) = (usize::from(SLOT_COUNT) - progress.slots_left, self.written);
         self.ticker.tick(|| format!("copying: {done} of {SLOT_COUNT} slots, {}", size(written)));

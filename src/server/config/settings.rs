@@ -8,7 +8,7 @@ use super::types::{
     ADDRESSES, ADMIN_ADDRESS, ARGUMENT_SIZE, BACKEND, COMMAND_IDS, COMMAND_SIZE, CPUS, Choice,
     GROUP_SIZE, IO_BACKEND, Kind, LISTENER, LISTENER_OR_NONE, LISTENERS, LOG_FILTER, MEMORY,
     Millis, NODE, NODES, Number, Optional, OrZero, PATH, PEER_AND_CLIENT, PORTS, REPLICAS, SECONDS,
-    SEGMENT_SIZE, SWITCH, TEXT, Type, VERSION, ZONE, ZONE_OR_ANY,
+    SEGMENT_SIZE, SIZE, SWITCH, TEXT, Type, VERSION, ZONE, ZONE_OR_ANY,
 };
 use crate::base::limits::CORES_MAX;
 use crate::base::{GroupId, SLOT_COUNT};
@@ -559,6 +559,16 @@ pub static SETTINGS: &[Setting] = &[
         reloads: false,
         help: "Fill new log segments with zeros, which makes their first writes faster. That gains \
                nothing on a file system that never overwrites, such as ZFS",
+    },
+    Setting {
+        name: "storage.backup_rate",
+        flag: "backup-rate",
+        placeholder: "SIZE",
+        value: &Field(Optional(SIZE), |it| &mut it.node.backup_rate),
+        default: "",
+        reloads: false,
+        help: "Bytes per second at which this node copies the cluster for a scheduled backup, or 0 \
+               for no limit. Default: 32MiB from each node that sends keys",
     },
     Setting {
         name: "security.password_file",

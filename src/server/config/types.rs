@@ -285,7 +285,7 @@ pub(super) const COMMAND_IDS: Custom<Vec<CommandId>> = Custom {
 pub(super) const CPUS: Custom<Vec<usize>> =
     Custom { kind: Kind::Text, parse: cpu_list::parse, print: |cpus| cpu_list::format(cpus) };
 
-const SIZE: Custom<u64> =
+pub(super) const SIZE: Custom<u64> =
     Custom { kind: Kind::Text, parse: byte_size::parse, print: |&bytes| byte_size::format(bytes) };
 
 pub(super) const MEMORY: Custom<u64> = Custom {

@@ -73,7 +73,7 @@ fn a_schedule_waits_for_its_share_and_the_next_one_leaves_its_backups() {
 
 #[test]
 fn the_newest_sound_backup_of_a_schedule_is_found_without_its_cluster() {
-    let mut source = testbed().start(ONE);
+    let mut source = testbed().start_with(ONE, &["--backup-rate=1GiB"]);
     let place = source.directory().join("backups");
     let root = place.to_str().unwrap();
     connect(&source).put(b"key", b"value").unwrap();
