@@ -36,6 +36,7 @@ impl Backup {
     pub fn create(host: &mut dyn Host, identity: Identity) -> Result<Self, BackupError> {
         let mut backup = Self::resume(Chain::of(identity));
         backup.flush(host)?;
+        host.sync()?;
         Ok(backup)
     }
 
@@ -52,7 +53,12 @@ impl Backup {
     pub fn add_cut(&mut self, host: &mut dyn Host) -> Result<Cut, BackupError> {
         let moment = self.cutter.cut(host)?;
         self.check_continues(&moment)?;
-        self.copy(host, &moment)?;
+        let copied = self.copy(host, &moment);
+        // Also after a transient failure, since the caller may give up and is to keep what was copied.
+        if !matches!(copied, Err(BackupError::Fatal(_))) {
+            host.sync()?;
+        }
+        copied?;
         if self.writer.chain().is_restoring()
             && let Some(refusal) = host.refusal_amid_restore()
         {
@@ -64,6 +70,7 @@ impl Backup {
         let cut = self.writer.push_cut(moment.time, dates.collect());
         let cut = cut.map_err(|damage| BackupError::Fatal(damage.to_string()))?;
         self.flush(host)?;
+        host.sync()?;
         self.cutter.keep(host, 1);
         Ok(cut)
     }

@@ -42,11 +42,19 @@ pub trait Host {
         None
     }
 
-    /// Stores a new part durably.
+    /// Stores a new part, or begins to.
     ///
     /// # Errors
     /// [`BackupError::Fatal`] if it cannot.
     fn store(&mut self, number: u64, bytes: Vec<u8>) -> Result<(), BackupError>;
+
+    /// Waits until all parts are durable.
+    ///
+    /// # Errors
+    /// [`BackupError::Fatal`] if one could not be stored.
+    fn sync(&mut self) -> Result<(), BackupError> {
+        Ok(())
+    }
 
     /// Hears how a copy goes, and may delay it.
     ///

@@ -6,7 +6,7 @@ use crate::chain::{Damage, MAGIC, PART_BYTES_MAX};
 
 const FORMAT: [u8; 4] = 2_u32.to_le_bytes();
 
-/// Faster than a backup's default rate on one core, by far. From level 4 on, Zstandard may want a strategy that
+/// One thread keeps up with several nodes at the default rate. From level 4 on, Zstandard may want a strategy that
 /// `.cargo/config.toml` leaves out of the build.
 const LEVEL: i32 = 3;
 

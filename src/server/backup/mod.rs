@@ -1,7 +1,7 @@
 //! `sunstar ctl backup`, `sunstar ctl restore`, `sunstar inspect backup` and `sunstar inspect backups`.
 //!
 //! ```text
-//! cluster ──links──▶ taking ──▶ store ──reading──▶ spool ──▶ dry_run ──▶ restoring ──native client──▶ cluster
+//! cluster ──links──▶ taking ──uploads──▶ store ──reading──▶ spool ──▶ dry_run ──▶ restoring ──native client──▶ cluster
 //! ```
 //!
 //! The crate `sunstar_backup` has the protocol and the format. Here are the sockets, files and clocks.
@@ -11,6 +11,7 @@ mod arguments;
 mod capacity;
 mod choosing;
 mod directory;
+mod downloads;
 mod dry_run;
 mod exporting;
 mod links;
@@ -30,6 +31,7 @@ mod spreading;
 mod store;
 mod summary;
 mod taking;
+mod uploads;
 mod variables;
 
 use std::process::ExitCode;

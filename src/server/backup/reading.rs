@@ -12,14 +12,12 @@ use sunstar_cli::failure::Failure;
 use sunstar_kv::SlotContent;
 use sunstar_placement::{RunName, StoredRun};
 
+use super::downloads::{Download, READ_AHEAD, parts_of};
 use super::outage::{ErrorKind, StoreError};
 use super::progress::{Ticker, date, note, size};
 use super::spool::{BUCKETS, Spool};
 use super::store::{LATER, Store};
 use super::summary::describe;
-
-/// Parts that are read at once.
-const READ_AHEAD: u8 = 8;
 
 /// Further back than a cut lies in a backup that follows without trouble.
 const GAP_MIN: Duration = Duration::from_secs(5);
@@ -45,7 +43,7 @@ pub(super) fn read_chain(store: &Store) -> Result<Option<Chain>, Failure> {
 /// Reads whose backup each of a schedule's runs is from its first part, which holds nothing else.
 pub(super) fn identify(store: &Store, runs: &[&RunName]) -> Result<Vec<StoredRun>, Failure> {
     let mut identified = Vec::new();
-    for batch in runs.chunks(READ_AHEAD.into()) {
+    for batch in runs.chunks(READ_AHEAD) {
         thread::scope(|scope| {
             let reads: Vec<_> =
                 batch.iter().map(|run| scope.spawn(|| identify_run(&store.of_run(run)))).collect();
@@ -59,7 +57,7 @@ pub(super) fn identify(store: &Store, runs: &[&RunName]) -> Result<Vec<StoredRun
 
 fn identify_run(run: &Store) -> Result<StoredRun, Failure> {
     let mut chain = Chain::default();
-    let is_known = match run.get_all(0..1).remove(0) {
+    let is_known = match run.read(0) {
         Ok(file) => unpack(file).is_ok_and(|part| chain.read(&part).is_ok()),
         Err(error) if error.is_transient() => return Err(outage(&error)),
         // An old run that is unreadable, as in an archive tier, must not prevent the restore of a newer one.
@@ -88,13 +86,13 @@ pub(super) fn check(store: &Store) -> Result<Soundness, Failure> {
     let is_damage = |kind| {
         kind == ErrorKind::Damaged || kind == ErrorKind::Missing && listing.present < listing.parts
     };
-    for (bytes, number) in parts_of(store, listing.parts) {
-        let bytes = match bytes {
+    for (download, number) in parts_of(store, 0..listing.parts) {
+        let part = match download {
             Err(error) if !is_damage(error.kind) => return Err(outage(&error)),
             Err(error) => return Ok(Soundness::Unsound(error.cause)),
-            Ok(bytes) => bytes,
+            Ok(download) => download.part,
         };
-        match unpack(bytes).and_then(|it| chain.read(&it).map(|it| (it.cut, it.is_restoring))) {
+        match part.and_then(|it| chain.read(&it).map(|it| (it.cut, it.is_restoring))) {
             Ok((cut, is_restoring)) => last = cut.map(|it| (it.time, is_restoring)).or(last),
             Err(damage @ Damage::Format(_)) => {
                 return Err(Failure::failed(format!(
@@ -110,12 +108,6 @@ pub(super) fn check(store: &Store) -> Result<Soundness, Failure> {
         Some((_, true)) => Soundness::Unsound(format!("it {AMID_RESTORE}")),
         Some((time, false)) => Soundness::Sound { time, cluster: chain.identity().cluster },
     })
-}
-
-/// The first `count` parts, with their numbers.
-fn parts_of(store: &Store, count: u64) -> impl Iterator<Item = (Result<Vec<u8>, StoreError>, u64)> {
-    let batch = move |first: u64| store.get_all(first..count.min(first + u64::from(READ_AHEAD)));
-    (0..count).step_by(READ_AHEAD.into()).flat_map(batch).zip(0..)
 }
 
 fn outage(error: &StoreError) -> Failure {
@@ -134,14 +126,14 @@ fn read_parts(
     let count = store.list()?.parts;
     let (mut chain, mut total, mut ticker) = (Chain::default(), 0, Ticker::new());
     let mut remedy = "no cut before it is complete, so use another backup".to_owned();
-    for (bytes, number) in parts_of(store, count) {
+    for (download, number) in parts_of(store, 0..count) {
         let refuse = |cause| Failure::failed(format!("{cause}; {remedy}"));
-        let bytes = bytes.map_err(|error| {
+        let Download { file_bytes, part } = download.map_err(|error| {
             if error.is_transient() { outage(&error) } else { refuse(error.cause) }
         })?;
         let damaged = |damage| refuse(damage_in(store, number, &damage));
-        total += bytes.len() as u64;
-        let bytes = unpack(bytes).map_err(damaged)?;
+        total += file_bytes;
+        let bytes = part.map_err(damaged)?;
         let part = chain.read(&bytes).map_err(damaged)?;
         if let Some(cut) = &part.cut {
             remedy = format!("{} can still be restored, with --cut {}", describe(cut), cut.number);

@@ -22,7 +22,8 @@ use self::messages::{Operation, TIMEOUT};
 pub use self::worker::maybe_run_worker;
 use super::links::Links;
 use super::rate::Rate;
-use super::taking::{Job, Sink, take_into};
+use super::taking::{Job, take_into};
+use super::uploads::Sink;
 
 /// How a node takes, verifies and deletes scheduled backups.
 pub const ARCHIVER: Archiver = || Box::new(ChildStores { child: None });
@@ -91,5 +92,9 @@ impl Stores for ChildStores {
 impl Sink for Upload<'_> {
     fn write(&mut self, number: u64, part: Vec<u8>, packs: bool) -> Result<u64, String> {
         self.stores.call(Operation::Write { number, packs }, self.location, &part)
+    }
+
+    fn sync(&mut self) -> Result<u64, String> {
+        self.stores.call(Operation::Sync, self.location, &[])
     }
 }

@@ -3,10 +3,8 @@
 use std::error::Error;
 use std::fmt::{self, Display};
 use std::io;
-use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::thread;
 
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
@@ -59,6 +57,8 @@ pub(super) struct Store {
     retries: Retries,
     /// A cut has been written. From then on a directory that fails is waited for too: a share may come back.
     pub(super) is_established: bool,
+    /// How many parts directly before the one that is written may still be in flight.
+    pub(super) pending: u64,
 }
 
 impl Store {
@@ -136,6 +136,7 @@ impl Store {
             runtime: runtime.into(),
             retries,
             is_established: false,
+            pending: 0,
         })
     }
 
@@ -194,15 +195,9 @@ impl Store {
         Ok(listing)
     }
 
-    /// Reads several parts at once, which hides an object store's latency.
-    pub(super) fn get_all(&self, numbers: Range<u64>) -> Vec<Result<Vec<u8>, StoreError>> {
-        let get = |number| {
-            self.request(&format!("read {}", self.name(number)), move |it| it.get(number, false))
-        };
-        thread::scope(|scope| {
-            let reads: Vec<_> = numbers.map(|number| scope.spawn(move || get(number))).collect();
-            reads.into_iter().map(|read| read.join().expect("reading does not panic")).collect()
-        })
+    /// Reads a part's file.
+    pub(super) fn read(&self, number: u64) -> Result<Vec<u8>, StoreError> {
+        self.request(&format!("read {}", self.name(number)), move |it| it.get(number, false))
     }
 
     /// Writes a part that does not exist yet, and reads it back.
@@ -243,9 +238,9 @@ impl Store {
         if let Some(directory) = &self.directory {
             let bytes = payload.iter().next().expect("it is made of one piece");
             // A share may also go away between the first look and the write.
-            let added = check_continues(directory, number)
+            let added = check_continues(directory, number - self.pending)
                 .and_then(|()| directory::add(directory, &part_name(number), bytes))
-                .and_then(|()| check_continues(directory, number));
+                .and_then(|()| check_continues(directory, number - self.pending));
             let is_transient = self.is_established;
             return added.map_err(|error| StoreError::new(cause(&error), is_transient));
         }

@@ -10,7 +10,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 use sunstar_admin::Roster;
 use sunstar_backup::{
-    Backup, BackupError, Cut, Host, Identity, Progress, Question, Replica, Response, pack,
+    Backup, BackupError, Cut, Host, Identity, Progress, Question, Replica, Response,
 };
 use sunstar_base::{Micros, SLOT_COUNT, WallTime};
 use sunstar_cli::failure::Failure;
@@ -26,6 +26,7 @@ use super::rate::Rate;
 use super::retrying::FailedAttempt;
 use super::store::Store;
 use super::summary::{Summary, describe};
+use super::uploads::{Order, Sink, Uploads};
 use super::{arguments, reading};
 
 /// From one cut to the next while following.
@@ -91,8 +92,8 @@ fn check_location(location: &str, timeout: Duration) -> Result<(), Failure> {
 /// Returns the last cut, and the bytes written.
 fn take_by(links: Links, location: &str, job: Job) -> Result<(Cut, u64), Failure> {
     let retries = Retries::within(job.timeout);
-    let store = Store::create(location, &retries)?;
-    let mut run = Run { is_stopped: retries.is_stopped, ..Run::new(store, links, &job) };
+    let uploads = Uploads::new(Store::create(location, &retries)?, Order::Strict);
+    let mut run = Run { is_stopped: retries.is_stopped, ..Run::new(uploads, links, &job) };
     let mut backup = run.open()?;
     run.set_roster(&mut backup, job.roster);
     let cut = if let Some(mut follower) = job.follower {
@@ -123,23 +124,9 @@ pub(super) fn take_into(
     Ok((cut?, run.written))
 }
 
-/// Where the parts of a backup go.
-pub(super) trait Sink {
-    /// Stores a new part durably, compressed if `packs`. Returns the bytes stored.
-    fn write(&mut self, number: u64, part: Vec<u8>, packs: bool) -> Result<u64, String>;
-}
-
-impl Sink for Store {
-    fn write(&mut self, number: u64, part: Vec<u8>, packs: bool) -> Result<u64, String> {
-        let file = if packs { pack(&part) } else { part };
-        let bytes = file.len() as u64;
-        self.put(number, file).map(|()| bytes).map_err(|error| error.cause)
-    }
-}
-
 /// One run of the command, or of a schedule.
 struct Run<S> {
-    store: S,
+    sink: S,
     links: Links,
     rate: Rate,
     /// Whether parts have format 2, and the users and settings that they hold.
@@ -155,14 +142,14 @@ struct Run<S> {
     is_stopped: Arc<AtomicBool>,
 }
 
-impl Run<Store> {
+impl Run<Uploads> {
     fn open(&mut self) -> Result<Backup, Failure> {
         let cluster = self.links.map().map_err(Failure::unreachable)?.cluster;
-        let Some(chain) = reading::read_chain(&self.store)? else {
+        let Some(chain) = reading::read_chain(&self.sink.store)? else {
             let identity = Identity { backup: fastrand::u64(..), cluster };
             return Backup::create(self, identity).map_err(Failure::failed);
         };
-        let (store, other) = (&self.store, chain.identity().cluster);
+        let (store, other) = (&self.sink.store, chain.identity().cluster);
         if other != cluster {
             return Err(Failure::failed(format!(
                 "{store} holds a backup of cluster {:016x}, but this is {:016x}; choose a new location",
@@ -177,7 +164,7 @@ impl Run<Store> {
     fn follow(&mut self, backup: &mut Backup, follower: &mut Follower) -> Result<Cut, Failure> {
         let (mut begun, mut written) = (now(), 0);
         let mut cut = self.add_cut(backup, Duration::MAX)?;
-        self.store.is_established = true;
+        self.sink.store.is_established = true;
         for signal in [SIGINT, SIGTERM] {
             flag::register_conditional_default(signal, self.is_stopped.clone())
                 .and_then(|_| flag::register(signal, self.is_stopped.clone()))
@@ -199,9 +186,9 @@ impl Run<Store> {
 }
 
 impl<S: Sink> Run<S> {
-    fn new(store: S, links: Links, job: &Job) -> Self {
+    fn new(sink: S, links: Links, job: &Job) -> Self {
         Self {
-            store,
+            sink,
             links,
             rate: job.rate,
             packs: job.roster.settings.is_some(),
@@ -275,7 +262,12 @@ impl<S: Sink> Host for Run<S> {
 
     fn store(&mut self, number: u64, bytes: Vec<u8>) -> Result<(), BackupError> {
         // The part is sealed, so no later attempt at a cut could make up for it.
-        self.written += self.store.write(number, bytes, self.packs).map_err(BackupError::Fatal)?;
+        self.written += self.sink.write(number, bytes, self.packs).map_err(BackupError::Fatal)?;
+        Ok(())
+    }
+
+    fn sync(&mut self) -> Result<(), BackupError> {
+        self.written += self.sink.sync().map_err(BackupError::Fatal)?;
         Ok(())
     }
 

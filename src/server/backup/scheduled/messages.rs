@@ -23,6 +23,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_mins(1);
 pub(super) enum Operation {
     Name,
     Write { number: u64, packs: bool },
+    Sync,
     Verify(ClusterId),
     Size,
     Delete,

@@ -17,7 +17,7 @@ use crate::outage::Retries;
 use crate::progress::{date, wall};
 use crate::reading::{self, Soundness};
 use crate::store::Store;
-use crate::taking::Sink;
+use crate::uploads::{Order, Sink, Uploads};
 
 /// The time between two signs of life during a request.
 const HEARTBEAT: Duration = Duration::from_secs(5);
@@ -82,7 +82,7 @@ fn perform(
     operation: Operation,
     location: &str,
     part: Vec<u8>,
-    written: &mut Option<Store>,
+    written: &mut Option<Uploads>,
 ) -> Result<Value, Failure> {
     let retries = &Retries::within(TIMEOUT);
     Ok(match operation {
@@ -92,10 +92,15 @@ fn perform(
         }
         Operation::Write { number, packs } => {
             if number == 0 {
-                *written = Some(Store::create(location, retries)?);
+                // Nobody continues a scheduled backup, so an interruption may leave gaps.
+                *written = Some(Uploads::new(Store::create(location, retries)?, Order::Any));
             }
-            let store = written.as_mut().expect("a backup begins with part 0");
-            store.write(number, part, packs).map_err(Failure::failed)?.into()
+            let uploads = written.as_mut().expect("a backup begins with part 0");
+            uploads.write(number, part, packs).map_err(Failure::failed)?.into()
+        }
+        Operation::Sync => {
+            let uploads = written.as_mut().expect("a backup begins with part 0");
+            uploads.sync().map_err(Failure::failed)?.into()
         }
         Operation::Verify(meant) => match reading::check(&Store::open(location, retries)?)? {
             Soundness::Sound { cluster, .. } if meant.accepts(cluster) => Value::Null,

@@ -1,0 +1,43 @@
+//! Reads and decompresses parts in several threads, ahead of their use. That hides an object store's latency.
+
+use std::collections::VecDeque;
+use std::thread;
+
+use sunstar_backup::{Damage, unpack};
+
+use super::outage::StoreError;
+use super::store::Store;
+
+/// Parts that are read at once.
+pub(super) const READ_AHEAD: usize = 8;
+
+/// A file that the store has returned.
+pub(super) struct Download {
+    pub(super) file_bytes: u64,
+    pub(super) part: Result<Vec<u8>, Damage>,
+}
+
+/// The parts with these numbers, in that order, each with its number.
+pub(super) fn parts_of(
+    store: &Store,
+    numbers: impl Iterator<Item = u64>,
+) -> impl Iterator<Item = (Result<Download, StoreError>, u64)> {
+    let mut reads = numbers.fuse().map(|number| {
+        let store = store.clone();
+        let read = move || {
+            store
+                .read(number)
+                .map(|file| Download { file_bytes: file.len() as u64, part: unpack(file) })
+        };
+        (thread::Builder::new().name("backup-download".to_owned()).spawn(read), number)
+    });
+    let mut in_flight = VecDeque::new();
+    std::iter::from_fn(move || {
+        let room = READ_AHEAD - in_flight.len();
+        in_flight.extend(reads.by_ref().take(room));
+        let (read, number) = in_flight.pop_front()?;
+        let read =
+            read.map_err(|error| StoreError::new(format!("cannot start a thread: {error}"), true));
+        Some((read.and_then(|it| it.join().expect("reading does not panic")), number))
+    })
+}
