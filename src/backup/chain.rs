@@ -11,6 +11,9 @@ use crate::marker::Marker;
 pub(crate) const MAGIC: &[u8; 8] = b"SUNSTARB";
 const FORMAT: u32 = 1;
 
+/// Bytes of a part before its records.
+const HEADER_BYTES: usize = 40;
+
 /// Kinds of records.
 const PIECE: u8 = 1;
 const CUT: u8 = 2;
@@ -69,6 +72,29 @@ pub struct Part<'a> {
     pub cut: Option<Cut>,
     /// Whether the slots hold an unfinished restore after this part.
     pub is_restoring: bool,
+    /// By which [`Part::pieces_again`] recognises the part.
+    pub checksum: u32,
+}
+
+impl Part<'_> {
+    /// The pieces of a part that a [`Chain`] has checked before, without the parts that precede it.
+    ///
+    /// # Errors
+    /// If these are not the bytes that had `checksum`.
+    pub fn pieces_again(bytes: &[u8], checksum: u32) -> Result<Vec<(Slot, &[u8])>, Damage> {
+        let (body, _) = bytes.split_last_chunk::<4>().ok_or(Damage::Magic)?;
+        if crc32c(body) != checksum {
+            return Err(Damage::Checksum);
+        }
+        let (mut fields, mut pieces) =
+            (Fields(body.get(HEADER_BYTES..).ok_or(Damage::Magic)?), Vec::new());
+        while !fields.0.is_empty() {
+            if let (PIECE, piece) = (fields.u8()?, fields.blob()?) {
+                pieces.push((PieceSummary::of(piece)?.slot, piece));
+            }
+        }
+        Ok(pieces)
+    }
 }
 
 /// Why a part is refused.
@@ -161,7 +187,7 @@ impl Chain {
                 _ => return Err(Damage::Record),
             }
         }
-        Ok(Part { is_restoring: self.is_restoring(), ..part })
+        Ok(Part { is_restoring: self.is_restoring(), checksum: self.checksum, ..part })
     }
 
     pub(crate) const fn is_restoring(&self) -> bool {
@@ -205,6 +231,7 @@ impl Chain {
             out.extend(word.to_le_bytes());
         }
         out.extend(self.checksum.to_le_bytes());
+        assert_eq!(out.len(), HEADER_BYTES);
         out
     }
 

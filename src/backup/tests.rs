@@ -9,7 +9,7 @@ use sunstar_wire::backup::{Pinned, TimedSlots};
 
 use crate::chain::Writer;
 use crate::cut::holders;
-use crate::{Chain, Damage, Identity, Replica};
+use crate::{Chain, Damage, Identity, Part, Replica};
 
 fn slot() -> Slot {
     Slot::of_key(b"a")
@@ -92,6 +92,14 @@ fn every_flipped_byte_truncation_and_misplaced_part_is_refused() {
     assert_eq!(chain.read(&second).err(), Some(Damage::Misplaced));
     chain.read(&first).unwrap();
     assert_eq!(chain.read(&parts(2)[1]).err(), Some(Damage::Misplaced));
+}
+
+#[test]
+fn a_part_is_read_again_only_if_it_is_the_same() {
+    let [first, _] = parts(1);
+    let Part { pieces, checksum, .. } = Chain::default().read(&first).unwrap();
+    assert_eq!(Part::pieces_again(&first, checksum), Ok(pieces));
+    assert_eq!(Part::pieces_again(&parts(2)[0], checksum), Err(Damage::Checksum));
 }
 
 #[test]

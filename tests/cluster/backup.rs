@@ -68,6 +68,39 @@ fn each_cut_is_restored_into_another_shape_and_damage_is_named() {
 }
 
 #[test]
+fn a_backup_larger_than_the_scratch_space_is_checked_whole_and_restored() {
+    let cluster = testbed().start(Shape { nodes: 1, smp: 2 });
+    let (directory, mut client) = (cluster.directory().join("backup"), connect(&cluster));
+    let location = directory.to_str().expect("UTF-8");
+    for (round, keys) in [(1, 0..100), (2, 50..100), (3, 0..10)] {
+        for key in keys {
+            client.put(&[key], &vec![round; 50_000]).expect("written");
+        }
+        cluster.ctl().done(&["backup", location]);
+    }
+    let restore = ["restore", location, "--replace", "--max-scratch=1MiB"];
+    // The kernel ends the command if a file grows beyond 2,048 blocks of 512 bytes.
+    let (mut limited, command) = (Command::new("sh"), cluster.ctl().command(&restore));
+    limited.args(["-c", r#"ulimit -f 2048 && exec "$0" "$@" --cut=2"#]);
+    let output = limited.arg(command.get_program()).args(command.get_args()).output().expect("run");
+    assert!(output.status.success(), "{output:?}");
+    for key in 0..100 {
+        assert!(
+            client.get(&[key]).expect("read").value == Some(vec![1 + key / 50; 50_000]),
+            "{key}"
+        );
+    }
+
+    client.put(b"large", &vec![7; 1 << 20]).expect("written");
+    cluster.ctl().done(&["backup", location]);
+    client.put(b"later", b"kept").expect("written");
+    assert_refused(&cluster, &restore, "raise --max-scratch");
+    fs::write(directory.join("0000000004.backup"), "damaged").expect("written");
+    assert_refused(&cluster, &restore, "0000000004.backup is damaged");
+    assert!(client.get(b"later").expect("read").value.is_some());
+}
+
+#[test]
 fn gathered_slots_spread_for_a_backup_that_needs_all_nodes() {
     let source = testbed().start(Shape { nodes: 1, smp: 1 });
     let (location, mut client) =

@@ -27,7 +27,7 @@ Examples:
   sunstar ctl restore s3://bucket/sunstar/monday --at 2026-03-02T14:30:00Z
 
 Given the location of a schedule, the command takes its newest sound backup.
-The backup is checked and unpacked into TMPDIR before the cluster is changed. Keep clients away until
+The whole backup is checked, by way of TMPDIR, before the cluster is changed. Keep clients away until
 the command ends. If it is interrupted, run it again to continue.";
 
 /// Adds the arguments of `sunstar ctl backup` to `command`.
@@ -46,6 +46,14 @@ pub(super) fn copy_arguments() -> [Arg; 2] {
         .value_parser(byte_size::parse)
         .help("Bytes per second for copying whole slots, or 0 for no limit; default: 32MiB from each node");
     [rate, timeout_argument().help("Give up after this long without progress")]
+}
+
+fn scratch_argument() -> Arg {
+    Arg::new("max-scratch")
+        .long("max-scratch")
+        .value_name("SIZE")
+        .value_parser(parse_scratch)
+        .help("The most to keep in TMPDIR; a larger backup is read several times. Default: half of the free space")
 }
 
 fn timeout_argument() -> Arg {
@@ -71,7 +79,7 @@ pub fn restore_arguments(command: Command) -> Command {
             )
             .conflicts_with("keys-only"),
         )
-        .arg(timeout_argument())
+        .args([scratch_argument(), timeout_argument()])
         .after_help(RESTORE_HELP)
 }
 
@@ -82,7 +90,7 @@ pub fn inspect_command() -> Command {
         .arg(location_argument())
         .args(choice_arguments())
         .arg(flag("list", "List every cut"))
-        .arg(timeout_argument())
+        .args([scratch_argument(), timeout_argument()])
 }
 
 /// The command line of `sunstar inspect backups`.
@@ -99,6 +107,10 @@ pub(super) fn location(matches: &ArgMatches) -> &str {
 
 pub(super) fn rate(matches: &ArgMatches) -> Rate {
     Rate::of(matches.get_one("max-rate").copied())
+}
+
+pub(super) fn scratch_max(matches: &ArgMatches) -> Option<u64> {
+    matches.get_one("max-scratch").copied()
 }
 
 pub(super) fn timeout(matches: &ArgMatches) -> Duration {
@@ -153,6 +165,11 @@ pub(super) fn choice_arguments() -> [Arg; 3] {
 
 fn flag(name: &'static str, help: &'static str) -> Arg {
     Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)
+}
+
+fn parse_scratch(text: &str) -> Result<u64, String> {
+    let bytes = Some(byte_size::parse(text)?).filter(|&it| it >= 1 << 20);
+    bytes.ok_or_else(|| "write at least 1MiB, such as 20GiB".to_owned())
 }
 
 fn parse_cluster(text: &str) -> Result<ClusterId, &'static str> {

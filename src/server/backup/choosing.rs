@@ -26,6 +26,7 @@ pub(super) fn read(
     matches: &ArgMatches,
     store: &Store,
     query: RunQuery,
+    scratch_max: Option<u64>,
 ) -> Result<(Unpacked, Origin), Failure> {
     let (choice, listing) = (arguments::choice(matches), store.list()?);
     let runs = RunName::newest_first(&listing.runs);
@@ -38,7 +39,8 @@ pub(super) fn read(
             ));
         }
         let origin = Origin { location: store.to_string(), passed_over: None, warning: None };
-        return origin.checked(Unpacked::read(store, choice)?, source.unwrap_or_default());
+        return origin
+            .checked(Unpacked::read(store, choice, scratch_max)?, source.unwrap_or_default());
     }
     let latest = match choice {
         Choice::Newest => None,
@@ -60,7 +62,7 @@ pub(super) fn read(
     let mut passed_over = Vec::new();
     for location in runs.into_iter().map(|it| it.location.clone()) {
         let run = arguments::store(matches, &location)?;
-        let failure = match Unpacked::read(&run, choice) {
+        let failure = match Unpacked::read(&run, choice, scratch_max) {
             Ok(backup) => {
                 return Origin { location, passed_over: Some(passed_over), warning }
                     .checked(backup, cluster);

@@ -166,9 +166,10 @@ fn unpack(matches: &ArgMatches) -> Result<(Spool, Cut, Option<Origin>), Failure>
         let (spool, cut) = spool_cut(Links::new(&Master::read(matches))?, rate, timeout)?;
         return Ok((spool, cut, None));
     };
-    let (backup, origin) =
-        choosing::read(matches, &arguments::store(matches, location)?, RunQuery::default())?;
-    Ok((backup.spool, backup.cut, Some(origin)))
+    let store = arguments::store(matches, location)?;
+    // The file takes the slots in order, so all must be at hand.
+    let (backup, origin) = choosing::read(matches, &store, RunQuery::default(), Some(u64::MAX))?;
+    Ok((backup.scratch.into_spool(), backup.cut, Some(origin)))
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]

@@ -1,13 +1,14 @@
 //! `sunstar ctl backup`, `sunstar ctl restore`, `sunstar inspect backup` and `sunstar inspect backups`.
 //!
 //! ```text
-//! cluster ──links──▶ taking ──uploads──▶ store ──reading──▶ spool ──▶ dry_run ──▶ restoring ──native client──▶ cluster
+//! cluster ──links──▶ taking ──uploads──▶ store ──reading──▶ scratch ──▶ dry_run ──▶ restoring ──native client──▶ cluster
 //! ```
 //!
 //! The crate `sunstar_backup` has the protocol and the format. Here are the sockets, files and clocks.
 
 mod allotment;
 mod arguments;
+mod batches;
 mod capacity;
 mod choosing;
 mod directory;
@@ -25,6 +26,7 @@ mod restoring;
 mod retrying;
 mod roster;
 mod scheduled;
+mod scratch;
 mod spool;
 mod spooling;
 mod spreading;
@@ -83,7 +85,8 @@ pub fn list(matches: &ArgMatches) -> Result<ExitCode, Failure> {
 
 fn verify(matches: &ArgMatches) -> Result<Summary, Failure> {
     let store = arguments::store(matches, arguments::location(matches))?;
-    let (mut backup, origin) = choosing::read(matches, &store, RunQuery::default())?;
+    let (mut backup, origin) =
+        choosing::read(matches, &store, RunQuery::default(), arguments::scratch_max(matches))?;
     let totals = backup.for_each_slot("verifying", |_| Ok(()))?;
     let Unpacked { identity, cut, times, bytes, roster, .. } = backup;
     let gap = times.windows(2).map(|pair| pair[1].0 - pair[0].0).max().unwrap_or(0) / 1_000;

@@ -15,7 +15,7 @@ use sunstar_placement::{RunName, StoredRun};
 use super::downloads::{Download, READ_AHEAD, parts_of};
 use super::outage::{ErrorKind, StoreError};
 use super::progress::{Ticker, date, note, size};
-use super::spool::{BUCKETS, Spool};
+use super::scratch::Scratch;
 use super::store::{LATER, Store};
 use super::summary::describe;
 
@@ -158,12 +158,17 @@ pub(super) struct Unpacked {
     pub(super) roster: Option<Roster>,
     /// Why the cut is not the state at the time that was asked for.
     pub(super) warning: Option<String>,
-    pub(super) spool: Spool,
+    pub(super) scratch: Scratch,
 }
 
 impl Unpacked {
-    pub(super) fn read(store: &Store, choice: Choice) -> Result<Self, Failure> {
-        let mut spool = Spool::new()?;
+    /// `scratch_max`: see [`Scratch::new`].
+    pub(super) fn read(
+        store: &Store,
+        choice: Choice,
+        scratch_max: Option<u64>,
+    ) -> Result<Self, Failure> {
+        let mut scratch = Scratch::new(store, scratch_max)?;
         let (mut chosen, mut too_late, mut times) = (None, None, Vec::new());
         let (mut roster, mut newer) = (None, None);
         // The number of the last cut that was not taken during a restore.
@@ -174,13 +179,13 @@ impl Unpacked {
                     |error| Failure::failed(format!("the users in {store} are damaged: {error}"));
                 newer = Some(serde_json::from_slice(bytes).map_err(damaged)?);
             }
-            part.pieces.iter().try_for_each(|&(slot, piece)| spool.push(slot, piece))?;
+            scratch.push(&part)?;
             let Some(cut) = part.cut else { return Ok(true) };
             if matches!(choice, Choice::At(time) if time < cut.time) {
                 too_late = Some(cut.time);
                 return Ok(false);
             }
-            spool.commit();
+            scratch.commit();
             if !part.is_restoring {
                 whole = Some(cut.number);
             }
@@ -208,6 +213,7 @@ impl Unpacked {
                 if let Some(warning) = &warning {
                     note(&format!("warning: {warning}"));
                 }
+                scratch.finish()?;
                 return Ok(Self {
                     identity: chain.identity(),
                     cut,
@@ -215,7 +221,7 @@ impl Unpacked {
                     bytes,
                     roster,
                     warning,
-                    spool,
+                    scratch,
                 });
             }
             (None, _, Some(time)) => format!("begins at {}; use an earlier backup", date(time)),
@@ -225,44 +231,24 @@ impl Unpacked {
         Err(Failure::failed(format!("{store} {problem}")))
     }
 
-    /// Rebuilds all slots in order. `doing` names the work in progress lines.
+    /// Rebuilds each slot once, in no fixed order. `doing` names the work in progress lines.
     pub(super) fn for_each_slot(
         &mut self,
-        doing: &str,
-        visit: impl FnMut(&SlotContent) -> Result<(), Failure>,
-    ) -> Result<Totals, Failure> {
-        self.rebuild(|step| step, doing, visit)
-    }
-
-    /// Rebuilds all slots in an order that fills all groups at the same pace. A cluster would otherwise move slots from its
-    /// first groups to those that are still empty.
-    pub(super) fn for_each_slot_scattered(
-        &mut self,
-        doing: &str,
-        visit: impl FnMut(&SlotContent) -> Result<(), Failure>,
-    ) -> Result<Totals, Failure> {
-        const { assert!(BUCKETS.is_power_of_two()) };
-        self.rebuild(|step| step.reverse_bits() >> (usize::BITS - BUCKETS.ilog2()), doing, visit)
-    }
-
-    fn rebuild(
-        &mut self,
-        bucket_at: fn(usize) -> usize,
         doing: &str,
         mut visit: impl FnMut(&SlotContent) -> Result<(), Failure>,
     ) -> Result<Totals, Failure> {
         let (mut totals, mut ticker) = (Totals { keys: 0, digest: 0 }, Ticker::new());
         let mut slots = 0;
-        for bucket in (0..BUCKETS).map(bucket_at) {
-            for content in self.spool.rebuild(bucket)? {
-                visit(&content)?;
-                totals.keys += content.key_count();
-                totals.digest = totals.digest.wrapping_add(content.digest());
-                slots += 1;
-                let keys = totals.keys;
-                ticker.tick(|| format!("{doing}: {slots} of {SLOT_COUNT} slots, {keys} keys"));
-            }
-        }
+        self.scratch.for_each_slot(&mut |content| {
+            visit(content)?;
+            totals.keys += content.key_count();
+            totals.digest = totals.digest.wrapping_add(content.digest());
+            slots += 1;
+            let keys = totals.keys;
+            ticker.tick(|| format!("{doing}: {slots} of {SLOT_COUNT} slots, {keys} keys"));
+            Ok(())
+        })?;
+        assert_eq!(slots, SLOT_COUNT, "each slot is in one batch");
         Ok(totals)
     }
 }

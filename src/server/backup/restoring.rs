@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::ArgMatches;
 use sunstar_backup::{Cut, RESTORE_MARKER as MARKER};
 use sunstar_base::call::call_of;
-use sunstar_base::{ClusterVersion, Micros, Slot, WallTime};
+use sunstar_base::{ClusterVersion, Micros, SLOT_COUNT, Slot, WallTime};
 use sunstar_cli::failure::Failure;
 use sunstar_client::blocking::{Client, Ticket};
 use sunstar_client::{ClientError, Command, Rejection, Reply};
@@ -55,15 +55,16 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
         (version::of_data(&mut target.client)?, target.query()?)
     };
     let mut dry_run = DryRun::new(version, wall());
-    let (mut backup, origin) = choosing::read(matches, &store, query)?;
+    let (mut backup, origin) =
+        choosing::read(matches, &store, query, arguments::scratch_max(matches))?;
     let is_newest = origin.is_scheduled() && arguments::choice(matches) == Choice::Newest;
     let suffix = if is_newest { AS_NEWEST } else { "" };
     let (id, cut) = (format!("{:016x}{suffix}", backup.identity.backup), backup.cut.clone());
-    let (mut hashes, mut slot_bytes) = (Vec::new(), Vec::new());
+    let (mut hashes, mut slot_bytes) = (vec![0; SLOT_COUNT.into()], vec![0; SLOT_COUNT.into()]);
     let checked = backup.for_each_slot("checking", |content| {
-        let export = export_of(content, &cut, Some(&id));
-        hashes.push(export.content_hash());
-        slot_bytes.push(dry_run.load(content, &export, cut.dates.of(content.slot()))?.bytes);
+        let (slot, export) = (content.slot(), export_of(content, &cut, Some(&id)));
+        hashes[slot.position()] = export.content_hash();
+        slot_bytes[slot.position()] = dry_run.load(content, &export, cut.dates.of(slot))?.bytes;
         Ok(())
     })?;
     origin.check_intended(checked.keys)?;
@@ -82,16 +83,17 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     }
     let is_marked = target.make_room(&hashes, &cut, &id)?;
     let mut is_intact = true;
-    let totals = backup.for_each_slot_scattered("restoring", |content| {
+    let totals = backup.for_each_slot("restoring", |content| {
         // Loading this slot puts the marker back, and would hide an earlier flush.
         if is_marked && content.slot() == Slot::of_key(MARKER) {
             is_intact = target.has_marker(&id)?;
         }
         target.load(content, &cut, Some(&id))
-    })?;
+    });
+    let totals = totals.map_err(as_unfinished)?;
     target.settle(0)?;
     let evicted = if may_evict || Limits::read(matches, &master, None)?.evicts() {
-        Target::survey(&master)?.count_evicted(&mut backup, &hashes, &id)?
+        Target::survey(&master)?.count_evicted(&mut backup, &hashes, &id).map_err(as_unfinished)?
     } else {
         0
     };
@@ -126,10 +128,10 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
 /// What each slot takes for its keys without a lifetime.
 fn lasting_bytes(backup: &mut Unpacked, version: ClusterVersion) -> Result<Vec<u64>, Failure> {
     let mut dry_run = DryRun::new(version, WallTime(wall().0 + LIFETIME_MAX.0));
-    let (cut, mut bytes) = (backup.cut.clone(), Vec::new());
+    let (cut, mut bytes) = (backup.cut.clone(), vec![0; SLOT_COUNT.into()]);
     backup.for_each_slot("measuring", |content| {
-        let export = export_of(content, &cut, None);
-        bytes.push(dry_run.load(content, &export, cut.dates.of(content.slot()))?.bytes);
+        let (slot, export) = (content.slot(), export_of(content, &cut, None));
+        bytes[slot.position()] = dry_run.load(content, &export, cut.dates.of(slot))?.bytes;
         Ok(())
     })?;
     Ok(bytes)
@@ -383,7 +385,11 @@ fn await_state(client: &mut Client, ticket: Ticket) -> Result<SlotState, String>
 }
 
 fn unfinished(cause: impl Display) -> Failure {
-    Failure::failed(format!(
-        "the restore is unfinished: {cause}; run the command again to continue"
-    ))
+    let text = format!("the restore is unfinished: {cause}; run the command again to continue");
+    Failure { covers_leftovers: true, ..Failure::failed(text) }
+}
+
+/// The store and the scratch file can still fail after the cluster has changed.
+fn as_unfinished(failure: Failure) -> Failure {
+    if failure.covers_leftovers { failure } else { unfinished(failure.text) }
 }

@@ -7,12 +7,12 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-use sunstar_base::{Index, SLOT_COUNT, Slot};
+use sunstar_base::{Index, SLOT_COUNT, Slot, SlotSet};
 use sunstar_cli::failure::Failure;
 use sunstar_kv::{Decisions, SlotContent, SlotExport, WholeRound, round_begun_by};
 
-pub(super) const BUCKETS: usize = 256;
-const BUCKET_SLOTS: usize = SLOT_COUNT as usize / BUCKETS;
+const BUCKETS: usize = 256;
+pub(super) const BUCKET_SLOTS: usize = SLOT_COUNT as usize / BUCKETS;
 
 /// The size of a bucket's buffer. A longer piece is an extent by itself.
 const BUFFER_BYTES: usize = 16 << 10;
@@ -64,8 +64,40 @@ impl Spool {
         Ok(Self { file, length: 0, buckets, decisions, decided })
     }
 
+    /// What a piece adds to the file.
+    pub(super) const fn size_of(piece: &[u8]) -> u64 {
+        (HEAD_BYTES + piece.len()) as u64
+    }
+
+    /// The room in the file system, if that tells its size.
+    pub(super) fn free_bytes(&self) -> Option<u64> {
+        let found = rustix::fs::fstatvfs(&self.file).ok().filter(|it| it.f_blocks > 0)?;
+        Some(found.f_bavail.saturating_mul(found.f_frsize))
+    }
+
     pub(super) fn push(&mut self, slot: Slot, piece: &[u8]) -> Result<(), Failure> {
         self.decisions.note(piece);
+        self.keep(slot, piece)
+    }
+
+    /// Keeps only a piece's decisions, which may concern any slot.
+    pub(super) fn skip(&mut self, piece: &[u8]) {
+        self.decisions.note(piece);
+    }
+
+    /// Forgets all pieces, but not their decisions. Further ones overwrite the file.
+    pub(super) fn clear(&mut self) {
+        self.buckets.fill(Bucket::default());
+        self.length = 0;
+    }
+
+    /// Puts a piece from before the last cut into a spool that was cleared.
+    pub(super) fn push_again(&mut self, slot: Slot, piece: &[u8]) -> Result<(), Failure> {
+        self.buckets[slot.position() / BUCKET_SLOTS].committed += 1;
+        self.keep(slot, piece)
+    }
+
+    fn keep(&mut self, slot: Slot, piece: &[u8]) -> Result<(), Failure> {
         let (bucket, size) = (slot.position() / BUCKET_SLOTS, HEAD_BYTES + piece.len());
         if self.buckets[bucket].buffer.len() + size > BUFFER_BYTES {
             self.flush(bucket)?;
@@ -85,10 +117,14 @@ impl Spool {
         self.buckets.iter_mut().for_each(|bucket| bucket.committed = bucket.pieces);
     }
 
-    /// A bucket's slots at the last cut. Each must have had its source's hash after every round.
-    pub(super) fn rebuild(&mut self, bucket: usize) -> Result<Vec<SlotContent>, Failure> {
-        let histories = self.histories(bucket)?;
-        histories.map(|(slot, history)| self.content(slot, &history)).collect()
+    /// Those of `slots` that are in a bucket, at the last cut. Each must have had its source's hash after every round.
+    pub(super) fn rebuild(
+        &mut self,
+        bucket: usize,
+        slots: &SlotSet,
+    ) -> Result<impl Iterator<Item = Result<SlotContent, Failure>>, Failure> {
+        let histories = self.histories(bucket)?.filter(|it| slots.contains(it.0));
+        Ok(histories.map(|(slot, history)| self.content(slot, &history)))
     }
 
     /// Shows `visit` all slots at the last cut, in order, and keeps their keys out of memory. Only a slot that has changed
@@ -190,10 +226,17 @@ impl Spool {
     }
 }
 
+/// The buckets in an order that fills all groups at the same pace. A cluster would otherwise move slots from its first groups
+/// to those that are still empty.
+pub(super) fn scattered() -> impl Iterator<Item = usize> {
+    const { assert!(BUCKETS.is_power_of_two()) };
+    (0..BUCKETS).map(|step| step.reverse_bits() >> (usize::BITS - BUCKETS.ilog2()))
+}
+
 fn temporary<T>(result: io::Result<T>) -> Result<T, Failure> {
     result.map_err(|error| {
         Failure::failed(format!(
-            "cannot unpack the backup in {}: {error}; set TMPDIR to a directory with room for all of it",
+            "cannot unpack the backup in {}: {error}; set TMPDIR to a directory with more room",
             std::env::temp_dir().display()
         ))
     })

@@ -83,8 +83,8 @@ fn keys_of(writer: Writer<Cursor<Vec<u8>>>) -> BTreeMap<Vec<u8>, String> {
 
 /// Returns the rebuilt slot.
 fn assert_written_as_rebuilt(spool: &mut Spool) -> SlotContent {
-    let mut contents = spool.rebuild(slot().position() / BUCKET_SLOTS).ok().unwrap();
-    let content = contents.swap_remove(slot().position() % BUCKET_SLOTS);
+    let (bucket, slots) = (slot().position() / BUCKET_SLOTS, [slot()].into_iter().collect());
+    let content = spool.rebuild(bucket, &slots).unwrap().next().unwrap().unwrap();
     let [mut expected, mut found] = [(); 2].map(|()| Writer::new(Cursor::new(Vec::new())));
     let date = |expiry| (expiry != 0).then(|| AHEAD_MS.saturating_add_unsigned(expiry));
     for database in content.databases() {
