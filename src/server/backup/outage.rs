@@ -7,11 +7,12 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::progress::{note, now, sleep_until};
+use super::progress::{backoff, note, now, sleep_until};
 
+/// How often a wait looks for a signal.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Pauses from one attempt to the next. A signal is noticed after each.
-const PAUSES: u32 = 5;
+/// The least rest between two attempts.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Between two lines about one outage.
 const NOTE_INTERVAL: Duration = Duration::from_secs(30);
 /// What a request gets in spite of a shorter timeout or a signal: a store that works needs some time too.
@@ -83,7 +84,9 @@ impl Retries {
                 noted = Some(now());
                 note(&format!("retrying: {}", error.cause));
             }
-            for _ in 0..PAUSES {
+            let left = self.timeout.saturating_sub(begun.elapsed());
+            let next = now() + backoff(begun.elapsed(), RETRY_AFTER).min(left);
+            while now() < next {
                 if self.is_stopped.load(Ordering::Relaxed) {
                     return Err(error);
                 }

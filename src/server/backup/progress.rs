@@ -14,6 +14,9 @@ const LOG_TARGET: &str = "sunstar::server::backup::progress";
 /// Between two lines of progress.
 const INTERVAL: Duration = Duration::from_secs(2);
 
+/// The longest rest between two attempts.
+const BACKOFF_MAX: Duration = Duration::from_secs(4);
+
 /// Prints progress to standard error, once the work has taken a while.
 pub(super) struct Ticker(Instant);
 
@@ -46,6 +49,11 @@ pub(super) fn sleep_until(time: Instant) {
     std::thread::sleep(time.saturating_duration_since(now()));
 }
 
+/// The rest before another attempt at what has been failing for `failing`. Rests grow by a quarter each, from `least`.
+pub(super) fn backoff(failing: Duration, least: Duration) -> Duration {
+    (failing / 4).max(least).min(BACKOFF_MAX)
+}
+
 /// The present date and time.
 pub fn wall() -> WallTime {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
@@ -63,5 +71,16 @@ pub(super) fn size(bytes: u64) -> String {
         format!("{} KiB", bytes.div_ceil(1 << 10))
     } else {
         format!("{} MiB", bytes >> 20)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rests_grow_with_the_outage_up_to_a_limit() {
+        let rest = |seconds| backoff(Duration::from_secs(seconds), Duration::from_millis(200));
+        assert_eq!([0, 2, 8, 3_600].map(|it| rest(it).as_millis()), [200, 500, 2_000, 4_000]);
     }
 }

@@ -23,7 +23,7 @@ use sunstar_remote::version;
 use super::capacity::{Capacity, Limits};
 use super::dry_run::{self, DryRun};
 use super::links::Links;
-use super::progress::wall;
+use super::progress::{backoff, now, sleep_until, wall};
 use super::reading::{Choice, Unpacked};
 use super::summary::{Summary, describe};
 use super::{arguments, choosing, roster, spreading};
@@ -36,6 +36,9 @@ const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 
 /// How long a new cluster may take to reach the newest cluster version.
 const UPGRADE_TIME: Duration = Duration::from_secs(10);
+
+/// The least rest between two surveys, each of which asks for every slot.
+const SURVEY_AFTER: Duration = Duration::from_millis(100);
 
 /// How long an emptied cluster may still say that its memory is full.
 const FREEING_TIME: Duration = Duration::from_secs(10);
@@ -172,7 +175,7 @@ struct Load {
 impl Target {
     fn survey(master: &Master) -> Result<Self, Failure> {
         let (mut client, call) = (Links::new(master)?.client()?, call_of(["SLOTHASH"]));
-        let mut pauses = Pauses::within(UPGRADE_TIME);
+        let begun = now();
         loop {
             let submit = |slot| client.submit(Command::CallSlot { slot, call: &call, reads: true });
             let tickets: Result<Vec<_>, _> = Slot::all().map(submit).collect();
@@ -189,7 +192,9 @@ impl Target {
                         may_evict: false,
                     });
                 }
-                Err(_) if pauses.take_one() => {}
+                Err(_) if begun.elapsed() < UPGRADE_TIME => {
+                    sleep_until(now() + backoff(begun.elapsed(), SURVEY_AFTER));
+                }
                 Err(cause) => {
                     return Err(Failure::failed(format!(
                         "cannot look at the cluster's slots: {cause}; a restore needs a healthy cluster at cluster version 3 or later"

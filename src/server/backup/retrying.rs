@@ -6,11 +6,10 @@ use sunstar_backup::BackupError;
 use sunstar_cli::failure::Failure;
 
 use super::links::Links;
-use super::progress::{Ticker, now, sleep_until};
+use super::progress::{Ticker, backoff, now, sleep_until};
 
 /// The least rest after an attempt. One whose pause was long gets more, so that clients keep most of the time.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(4);
 
 /// An attempt at a cut that has failed.
 pub(super) struct FailedAttempt {
@@ -44,7 +43,7 @@ impl FailedAttempt {
         ticker.tick(|| format!("retrying: {cause}"));
         links.distrust_map();
         let spent = self.begun.max(self.progressed).elapsed();
-        sleep_until(now() + (4 * spent).clamp(RETRY_AFTER, RETRY_AFTER_MAX));
+        sleep_until(now() + backoff(self.progressed.elapsed(), RETRY_AFTER.max(4 * spent)));
         Ok(())
     }
 }
