@@ -20,11 +20,13 @@ mod merged;
 mod movement;
 mod nodes;
 mod probe;
+mod procfs;
 mod raft;
 mod recovery;
 mod redis;
 mod report;
 mod rig;
+mod sizing;
 mod snapshot;
 mod soak;
 mod standstill;
@@ -64,6 +66,8 @@ enum Command {
     Log(log::Options),
     /// How fast a node reads its log and snapshots when it starts, beside its disk.
     Recovery(recovery::Options),
+    /// Memory, disk and descriptors by the size of the data, and the time of a restart, repair, backup and restore.
+    Sizing(sizing::Options),
     /// What writes feel of a snapshot that is made beside them.
     Snapshot(snapshot::Options),
     /// Time and memory of large values, and what the small commands of their group feel.
@@ -113,6 +117,7 @@ fn main() -> ExitCode {
         #[cfg(feature = "server")]
         Command::Log(options) => log::run(&options),
         Command::Recovery(options) => recovery::run(&options),
+        Command::Sizing(options) => sizing::run(&options),
         Command::Snapshot(options) => snapshot::run(&options),
         Command::Large(options) => large::run(&options),
         Command::Across(options) => across::run(&options),

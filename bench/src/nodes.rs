@@ -148,6 +148,36 @@ impl Nodes {
         self.cluster.node(position)
     }
 
+    /// Starts the node at this position, which was killed, and does not wait for it.
+    ///
+    /// # Errors
+    /// If its program cannot be run.
+    pub(crate) fn start_one(&mut self, position: usize) -> Result<(), BenchError> {
+        start(self.node(position))
+    }
+
+    /// Whether the node at this position is ready, has `keys` keys, and has applied as much as the leaders.
+    ///
+    /// # Errors
+    /// If a node has ended.
+    pub(crate) fn has_caught_up(&mut self, position: usize, keys: u64) -> Result<bool, BenchError> {
+        self.check_alive()?;
+        let node = &self.cluster.all()[position];
+        if !node.is_ready() {
+            return Ok(false);
+        }
+        let (Ok(leaders), Ok(own)) = (self.serving_groups(), status(node.config().admin)) else {
+            return Ok(false);
+        };
+        let replicas = own.cores.iter().flat_map(|core| &core.groups);
+        let current = replicas.filter(|own| {
+            leaders
+                .iter()
+                .any(|it| it.number == own.number && it.applied_index <= own.applied_index)
+        });
+        Ok(current.map(|it| it.keys).sum::<u64>() == keys)
+    }
+
     /// The leader's replica of each group that serves slots.
     ///
     /// # Errors
@@ -235,7 +265,11 @@ impl Nodes {
     fn await_placement(&self) -> Result<(), BenchError> {
         let (mut last, mut since) = (Vec::new(), Instant::now());
         self.interrupt.wait_until("slots and leaders stay in place", PATIENCE, || {
-            let groups = self.serving_groups()?;
+            let mut groups = self.serving_groups()?;
+            for group in &mut groups {
+                // A log that grows is no change of placement.
+                group.applied_index = 0;
+            }
             let served: usize = groups.iter().map(|group| group.slots).sum();
             if groups != last || served != usize::from(SLOT_COUNT) {
                 (last, since) = (groups, Instant::now());
@@ -386,6 +420,8 @@ pub(crate) struct Group {
     slots: usize,
     #[serde(default)]
     keys: u64,
+    #[serde(default)]
+    applied_index: u64,
 }
 
 #[derive(Debug, Deserialize)]

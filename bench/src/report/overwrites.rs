@@ -12,6 +12,7 @@ use crate::cpu;
 use crate::error::BenchError;
 use crate::markdown::{figure, range, table};
 use crate::nodes::Shape;
+use crate::procfs::{counter, reset_peak};
 use crate::redis::server::key_count;
 use crate::rig::Rig;
 
@@ -74,6 +75,7 @@ fn overwrite(
     contestant.await_snapshots(rig)?;
 
     let leader = contestant.pids()[contestant.leader()?];
+    // While it is filled, a primary buffers much for its replicas.
     reset_peak(leader)?;
     let written_before = counter(leader, "io", "write_bytes")?;
     let Printed { ops, p50_us, p99_us, p999_us, .. } =
@@ -100,21 +102,6 @@ fn overwrite(
     ])
 }
 
-/// Lowers the peak of a process to its present memory. While it is filled, a primary buffers much for its replicas.
-fn reset_peak(pid: u32) -> Result<(), BenchError> {
-    // Source: proc_pid_clear_refs(5).
-    let path = format!("/proc/{pid}/clear_refs");
-    std::fs::write(&path, "5").map_err(BenchError::io(&path))
-}
-
-/// The number after `name` in a file of `/proc/PID`.
-fn counter(pid: u32, file: &str, name: &str) -> Result<u64, BenchError> {
-    let path = format!("/proc/{pid}/{file}");
-    let text = std::fs::read_to_string(&path).map_err(BenchError::io(&path))?;
-    let number = super::caption::field(&text, name).map(|it| it.trim_end_matches(" kB").parse());
-    number.and_then(Result::ok).ok_or_else(|| BenchError::Failed(format!("{path} has no {name}")))
-}
-
 /// The number of keys, as a multiple of `--keys`.
 const KEYS_FACTOR: u64 = 5;
 const KEY_SIZE: u64 = 16;
@@ -124,16 +111,3 @@ const RATE: u32 = 12_000;
 /// How long to wait for replicas that have fallen behind while they were filled.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);
 const RESTART_TIMEOUT: Duration = Duration::from_mins(2);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn counters_of_a_process_are_read_with_or_without_a_unit() {
-        let pid = std::process::id();
-        assert!(counter(pid, "status", "VmHWM").unwrap() > 0);
-        assert_eq!(counter(pid, "status", "Tgid").unwrap(), u64::from(pid));
-        assert!(counter(pid, "status", "Nothing").is_err());
-    }
-}
