@@ -36,6 +36,7 @@ mod rules;
 pub mod runs;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod scope;
+mod session_owner;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod settings;
 #[cfg_attr(not(clippy), doc(hidden))]
@@ -61,6 +62,8 @@ pub use ids::{
 pub use incarnation::{Incarnation, NotAnIncarnation};
 #[doc(hidden)]
 pub use rules::Rules;
+#[doc(hidden)]
+pub use session_owner::SessionOwner;
 pub use slot::{SLOT_COUNT, Slot};
 pub use slot_set::SlotSet;
 pub use time::{Micros, Time, WallTime};

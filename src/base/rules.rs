@@ -278,6 +278,8 @@ rules! {
             confirms_users_without_idle_groups,
             /// Whether a call's random numbers depend on its slot, and on its time and its index separately.
             separates_draws,
+            /// Whether a session records the gateway that opened it, and ends when a later run of that gateway opens one.
+            has_session_owners,
             /// Whether the hash of two counters, such as a ticket and a slot, depends on each and not only on their XOR.
             hashes_counters_apart,
             /// Whether a transaction that reads a remaining lifetime runs no earlier than its keys were locked.

@@ -1,5 +1,6 @@
 //! The state of one core's gateway: what its topics share, and each topic's own.
 
+use sunstar_base::{SessionOwner, WallTime};
 use sunstar_wire::resp::Writer;
 
 use crate::access::Access;
@@ -41,6 +42,11 @@ impl Gateway {
     /// A gateway without connections.
     pub fn new(settings: Settings, view: View) -> Self {
         let mut cx = Context::new(settings, view);
+        cx.calls.core.set_owner(SessionOwner {
+            node: cx.view.node,
+            core: cx.settings.core.into(),
+            started: WallTime(cx.settings.wall_offset.saturating_add(cx.settings.started.0)),
+        });
         cx.calls.core.linger_for(RETURN_TIMEOUT);
         cx.stats
             .parameters

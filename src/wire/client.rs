@@ -19,7 +19,8 @@ pub use request::{
     Request, WriteBatch, operation_kinds, parse_request, route,
 };
 pub use request_builder::{
-    RequestBuilder, SealedRequest, encode_close_session, encode_map_request, encode_open_session,
+    RequestBuilder, SealedRequest, encode_close_session, encode_map_request,
+    encode_open_owned_session, encode_open_session,
 };
 
 #[cfg(test)]

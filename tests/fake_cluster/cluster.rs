@@ -218,7 +218,7 @@ impl FakeCluster {
             }
         }
         match request {
-            Request::OpenSession { request, group } if self.faults.disks_full => {
+            Request::OpenSession { request, group, .. } if self.faults.disks_full => {
                 self.reply(node, request, group, out, |_, head, _| head.outcome = Fate::DiskFull);
             }
             Request::Write(batch) if self.faults.disks_full => {
@@ -230,7 +230,7 @@ impl FakeCluster {
                 self.map_requests += 1;
                 self.view().encode(request, out);
             }
-            Request::OpenSession { request, group } => {
+            Request::OpenSession { request, group, .. } => {
                 self.reply(node, request, group, out, |this, head, _| {
                     let group = this.groups.get_mut(&group).expect("known");
                     head.session = SessionId(group.next_session);

@@ -298,6 +298,7 @@ impl Door {
     pub(crate) fn restart(&mut self, is_noticed: bool) {
         self.drop_links(FIRST, is_noticed);
         self.keepers.remove(&FIRST);
+        self.settings.started = self.cluster.now;
         self.gateway = Gateway::new(self.settings.clone(), view(&self.cluster));
         self.gateway.see_version(self.cluster.reactor(NodeId(1)).cluster_version());
         self.gateway.enable_barriers();

@@ -24,6 +24,7 @@ mod consumer_groups;
 mod eviction;
 mod fields;
 mod fourth_version;
+mod growth;
 mod histories;
 mod leaving;
 mod one_group;

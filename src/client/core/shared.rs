@@ -4,7 +4,9 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use sunstar_base::collections::VecMap;
-use sunstar_base::{ConnectionId, GroupId, Micros, NodeId, PeerCore, Sequence, SessionId, Time};
+use sunstar_base::{
+    ConnectionId, GroupId, Micros, NodeId, PeerCore, Sequence, SessionId, SessionOwner, Time,
+};
 use sunstar_placement::ShardMap;
 use sunstar_wire::client::SealedRequest;
 
@@ -26,6 +28,8 @@ pub(super) struct Shared {
     pub(super) outwaits_long_calls: bool,
     /// Whether writes that follow others say so to their groups.
     pub(super) marks_chains: bool,
+    /// The gateway that this client belongs to, if any.
+    pub(super) owner: Option<SessionOwner>,
     /// The newest moment that the driver named; never goes back.
     pub(super) now: Time,
     /// The earliest moment at which something may have run out; may be too early, never too late.
@@ -103,6 +107,7 @@ impl Shared {
             options,
             outwaits_long_calls: false,
             marks_chains: true,
+            owner: None,
             routing: None,
             map_stale: true,
             links: VecMap::new(),

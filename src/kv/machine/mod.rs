@@ -13,7 +13,8 @@ mod summary;
 use sunstar_base::limits::DATABASES;
 use sunstar_base::stage::Owner;
 use sunstar_base::{
-    Bytes, ClusterVersion, GroupId, Index, Rules, SessionId, Slot, SlotSet, Term, WallTime,
+    Bytes, ClusterVersion, GroupId, Index, Rules, SessionId, SessionOwner, Slot, SlotSet, Term,
+    WallTime,
 };
 use sunstar_store::encoding::content_hash;
 use sunstar_store::indexes::LockMode;
@@ -253,10 +254,27 @@ impl Machine {
     /// # Panics
     /// If the ordinal does not fit 16 bits or does not increase within the entry.
     pub fn open_session(&mut self, ordinal: u32) -> Result<SessionId, SessionError> {
+        self.open_session_for(None, ordinal)
+    }
+
+    /// Like [`Self::open_session`], and closes the sessions of earlier runs of `owner`. Their commands that are still in flight
+    /// are then refused, so none runs twice.
+    ///
+    /// # Errors
+    /// As [`Self::open_session`].
+    ///
+    /// # Panics
+    /// As [`Self::open_session`].
+    pub fn open_session_for(
+        &mut self,
+        owner: Option<SessionOwner>,
+        ordinal: u32,
+    ) -> Result<SessionId, SessionError> {
+        let owner = owner.filter(|_| self.rules().has_session_owners());
         assert!(ordinal >> ORDINAL_BITS == 0, "ordinal {ordinal} in entry {}", self.applied.index);
         let id = SessionId(self.applied.index.0 << ORDINAL_BITS | u64::from(ordinal));
         let timestamp = self.applied.timestamp;
-        self.content_mut().sessions.open(id, timestamp)?;
+        self.content_mut().sessions.open(id, owner, timestamp)?;
         Ok(id)
     }
 

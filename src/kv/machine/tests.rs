@@ -234,6 +234,30 @@ fn a_command_for_another_groups_slot_is_refused_for_good() {
 }
 
 #[test]
+fn a_gateway_closes_only_the_sessions_of_its_own_earlier_runs() {
+    for (version, closed) in [(ClusterVersion::SIXTH, 0), (ClusterVersion::NEWEST, 2)] {
+        let mut machine = Machine::of_version(version, GROUP, &owned());
+        machine.begin_entry(Index(1), Term(1), WallTime(5));
+        // The last request comes late, from a run that has ended.
+        let owners = [[1, 0, 7], [1, 0, 7], [1, 1, 7], [2, 0, 7], [0; 3], [2, 0, 6]];
+        let open = |(ordinal, owner)| {
+            machine.open_session_for(SessionOwner::from_words(owner), ordinal).expect("room")
+        };
+        let sessions: Vec<_> = (0..).zip(owners).map(open).collect();
+        assert_eq!(machine.sessions(), owners.len());
+        let mut machines = [restore(&chunks(&mut machine.snapshot(), 4_096)), machine];
+        for machine in &mut machines {
+            machine.begin_entry(Index(2), Term(1), WallTime(6));
+            machine.open_session_for(SessionOwner::from_words([1, 0, 8]), 0).expect("room");
+            for (at, &session) in sessions.iter().enumerate() {
+                assert_eq!(machine.begin_batch(session, Sequence(1)).is_err(), at < closed, "{at}");
+            }
+        }
+        assert_eq!(machines[0].state_hash(), machines[1].state_hash());
+    }
+}
+
+#[test]
 fn many_idle_sessions_make_room_on_every_replica_alike() {
     let mut machines = [Machine::new(GROUP, &owned()), Machine::new(GROUP, &owned())];
     for machine in &mut machines {

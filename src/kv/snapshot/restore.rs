@@ -2,7 +2,8 @@
 
 use sunstar_base::limits::{ANNEX_MAX, SESSIONS_MAX};
 use sunstar_base::{
-    Bytes, ClusterVersion, GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, WallTime,
+    Bytes, ClusterVersion, GroupId, Index, Sequence, SessionId, SessionOwner, Slot, SlotSet, Term,
+    WallTime,
 };
 use sunstar_store::collection::Form;
 use sunstar_store::encoding::{CutShort, Reader};
@@ -179,21 +180,24 @@ impl Restore {
         let sessions = begun && self.slot.is_none();
         let offsets = sessions && self.sessions.len() == 0;
         let states = offsets && self.state.tables.offsets().first_from(Slot::default()).is_none();
-        let keeps_scripts = self.applied.is_some_and(|it| it.version.rules().keeps_scripts());
+        let rules = self.applied.map(|it| it.version.rules()).unwrap_or_default();
         match kind {
             kind::HEADER if self.applied.is_none() => self.header(reader),
             kind::ANNEX if states && self.served.or(self.moving).is_none() => self.metadata(reader),
             kind::SERVED if states && self.moving.is_none() => self.served(reader),
             kind::FROZEN | kind::ARRIVING if states => self.moving(kind, reader),
             kind::OFFSET if offsets => self.offset(reader),
-            kind::SESSION if sessions => self.session(reader),
+            kind::SESSION if sessions => self.session(kind, reader),
+            kind::OWNED_SESSION if sessions && rules.has_session_owners() => {
+                self.session(kind, reader)
+            }
             kind::RESULT if sessions && self.sessions.len() > 0 => self.result(reader),
             kind::REPLY if sessions && self.result.is_some() => self.reply(reader),
             kind::SLOT if begun => self.slot(reader),
             kind::ENTRY if begun && self.slot.is_some() => self.entry(reader),
-            kind::SOURCE if begun && keeps_scripts => self.source(reader),
+            kind::SOURCE if begun && rules.keeps_scripts() => self.source(reader),
             kind::END if begun => self.end(reader),
-            kind::HEADER..=kind::SOURCE => Err(RestoreError::Misplaced(kind)),
+            kind::HEADER..=kind::OWNED_SESSION => Err(RestoreError::Misplaced(kind)),
             _ => Err(RestoreError::UnknownRecord(kind)),
         }
     }
@@ -289,7 +293,7 @@ impl Restore {
         Ok(())
     }
 
-    fn session(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
+    fn session(&mut self, kind: u8, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let id = SessionId(reader.word()?);
         if self.sessions.highest() >= Some(id) || self.sessions.len() >= SESSIONS_MAX {
             return Err(RestoreError::BadSession(id));
@@ -298,7 +302,13 @@ impl Restore {
         if lowest < Sequence(1) {
             return Err(RestoreError::BadSession(id));
         }
-        self.sessions.push(Session::new(id, last_use, lowest));
+        let owner = if kind == kind::OWNED_SESSION {
+            let words = [reader.word()?, reader.word()?, reader.word()?];
+            Some(SessionOwner::from_words(words).ok_or(RestoreError::BadSession(id))?)
+        } else {
+            None
+        };
+        self.sessions.push(Session::new(id, last_use, lowest).owned_by(owner));
         self.result = None;
         Ok(())
     }

@@ -47,6 +47,7 @@ pub(crate) mod kind {
     pub(crate) const REPLY: u8 = 11;
     pub(crate) const OFFSET: u8 = 12;
     pub(crate) const SOURCE: u8 = 13;
+    pub(crate) const OWNED_SESSION: u8 = 14;
 }
 
 /// Flags of an arriving slot, and of an entry.
@@ -231,7 +232,13 @@ impl Snapshot {
             return Next::Slot(0, 0);
         };
         self.written = self.written.wrapping_add(session.recomputed_content_hash());
-        encode(out, kind::SESSION, &[], &[id.0, session.last_use().0, session.lowest().0]);
+        let head = [id.0, session.last_use().0, session.lowest().0];
+        match session.owner() {
+            Some(owner) => {
+                encode(out, kind::OWNED_SESSION, &[], [head, owner.to_words()].as_flattened());
+            }
+            None => encode(out, kind::SESSION, &[], &head),
+        }
         if is_planted(PlantedBug::SnapshotWithoutResults) {
             Next::Session(at + 1)
         } else {

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use sunstar_base::limits::{SESSION_WINDOW_MAX, SESSIONS_MAX};
-use sunstar_base::{Index, Micros, Sequence, SessionId, WallTime};
+use sunstar_base::{Index, Micros, Sequence, SessionId, SessionOwner, WallTime};
 use sunstar_store::encoding::content_hash;
 
 use crate::api::command::{Answer, Place, SessionError, Status};
@@ -65,6 +65,8 @@ pub(crate) enum Recall {
 pub(crate) struct Session {
     /// The session's name; never changes.
     id: SessionId,
+    /// The gateway that has opened the session, if one has; never changes.
+    owner: Option<SessionOwner>,
     /// Log time of the last batch. Never decreases.
     last_use: WallTime,
     /// Every sequence below this one is forgotten. At least 1, advanced by the client alone.
@@ -84,6 +86,15 @@ impl Session {
     /// A session of which nothing is remembered below `lowest`.
     pub(crate) fn new(id: SessionId, last_use: WallTime, lowest: Sequence) -> Self {
         Self { id, last_use, lowest: lowest.max(Sequence(1)), ..Self::default() }
+    }
+
+    /// This session as that of `owner`.
+    pub(crate) fn owned_by(self, owner: Option<SessionOwner>) -> Self {
+        Self { owner, ..self }
+    }
+
+    pub(crate) const fn owner(&self) -> Option<SessionOwner> {
+        self.owner
     }
 
     /// Log time of the last batch.
@@ -213,7 +224,9 @@ impl Session {
     /// A hash of all that is remembered.
     fn content_hash(&self) -> u64 {
         let head = [self.last_use.0, self.lowest.0];
-        content_hash::of_words(self.id.0, &head).wrapping_add(self.results_hash)
+        let seed =
+            self.owner.map_or(self.id.0, |it| content_hash::of_words(self.id.0, &it.to_words()));
+        content_hash::of_words(seed, &head).wrapping_add(self.results_hash)
     }
 
     /// The session's hash, computed anew from every result.
@@ -325,19 +338,27 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
-    /// Opens a session, whose id is higher than any before it.
+    /// Opens a session, whose id is higher than any before it. The sessions of earlier runs of its `owner` are closed first.
     ///
     /// # Errors
     /// [`SessionError::Full`] if there are `SESSIONS_MAX`, none of them idle.
     ///
     /// # Panics
     /// If the id is not higher than all that are open: ids are never reused.
-    pub(crate) fn open(&mut self, id: SessionId, now: WallTime) -> Result<(), SessionError> {
+    pub(crate) fn open(
+        &mut self,
+        id: SessionId,
+        owner: Option<SessionOwner>,
+        now: WallTime,
+    ) -> Result<(), SessionError> {
         self.expire_idle(now);
+        if let Some(owner) = owner {
+            self.close_all(|session| session.owner.is_some_and(|it| owner.succeeds(it)));
+        }
         if self.list.len() >= SESSIONS_MAX {
             return Err(SessionError::Full);
         }
-        self.push(Session::new(id, now, Sequence(1)));
+        self.push(Session::new(id, now, Sequence(1)).owned_by(owner));
         Ok(())
     }
 
@@ -450,15 +471,14 @@ impl Sessions {
         if !idle(self.used_since) {
             return;
         }
-        let sums = &mut self.sums;
-        self.list.retain(|(_, session)| {
-            let stays = !idle(session.last_use);
-            if !stays {
-                sums.subtract(session);
-            }
-            stays
-        });
+        self.close_all(|session| idle(session.last_use));
         self.used_since = self.list.iter().map(|(_, s)| s.last_use).min().unwrap_or(now);
+    }
+
+    fn close_all(&mut self, is_over: impl Fn(&Session) -> bool) {
+        for (_, session) in self.list.extract_if(.., |(_, session)| is_over(session)) {
+            self.sums.subtract(&session);
+        }
     }
 }
 

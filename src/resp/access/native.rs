@@ -16,7 +16,8 @@ use sunstar_wire::WireError;
 use sunstar_wire::backup::BackupRequest;
 use sunstar_wire::client::{
     Answer, Operation, OperationKind, Operations, Outcome, ReplyBuilder, ReplyHead, Request,
-    RequestBuilder, Status, encode_close_session, parse_reply, parse_request, route,
+    RequestBuilder, Status, encode_close_session, encode_open_session, parse_reply, parse_request,
+    route,
 };
 use sunstar_wire::frame::{Frame, FrameKind, trusted_frames};
 
@@ -165,6 +166,10 @@ impl NativeClient {
             }
             Request::CloseSession { request, group, session } => {
                 encode_close_session(request, group, cipher.decrypt(group, session), &mut frame);
+            }
+            // In a gateway's name the user could close that gateway's sessions.
+            Request::OpenSession { request, group, owner: Some(_) } => {
+                encode_open_session(request, group, &mut frame);
             }
             Request::Read(_) | Request::OpenSession { .. } | Request::Map { .. } => {
                 return Ok(Screened::Passed);

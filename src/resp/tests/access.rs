@@ -2,11 +2,13 @@
 
 use sunstar_acl::Edit;
 use sunstar_base::call::call_of;
-use sunstar_base::{AlignedBuf, Freshness, Sequence, SessionId, UserTable};
+use sunstar_base::{AlignedBuf, Freshness, Sequence, SessionId, SessionOwner, UserTable};
 use sunstar_commands::Command;
 use sunstar_commands::grants::Grants;
 use sunstar_commands::rights::{KeyAccess, Need};
-use sunstar_wire::client::{Operation, OperationKind, RequestBuilder};
+use sunstar_wire::client::{
+    Operation, OperationKind, RequestBuilder, encode_open_owned_session, encode_open_session,
+};
 use sunstar_wire::frame::scan_trusted;
 
 use super::*;
@@ -184,6 +186,20 @@ fn passwords_reach_no_monitor_and_no_log() {
     let shown = door.say(user, "SLOWLOG GET 99\r\nACL LOG\r\nACL LIST\r\nCONFIG GET *\r\n")
         + &door.heard(admin);
     assert!(shown.matches("(redacted)").count() > 10 && !shown.contains("hunter2"), "{shown}");
+}
+
+#[test]
+fn a_restricted_user_opens_no_session_in_the_name_of_a_gateway() {
+    let (door, _, user) = door_with("+get ~a*");
+    let state = door.gateway.cx.connections.get(user).unwrap();
+    let mut guard = door.gateway.access.guard.borrow_mut();
+    let client = NativeClient::new(&guard, state.auth.login.clone().unwrap(), state.client.address);
+    let (mut owned, mut plain) = (Vec::new(), Vec::new());
+    encode_open_owned_session(1, GroupId(1), SessionOwner::from_words([1; 3]).unwrap(), &mut owned);
+    encode_open_session(1, GroupId(1), &mut plain);
+    let owned = AlignedBuf::copy_of(&owned);
+    let screened = client.screen(&mut guard, &scan_trusted(&owned).unwrap(), Time(0));
+    assert!(matches!(screened, Ok(Screened::Replaced(frame)) if frame[..] == plain));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::slice;
 
 use sunstar_base::limits::{CALL_MAX, FRAME_COMMANDS_MAX, KEY_MAX, VALUE_MAX};
-use sunstar_base::{GroupId, Sequence, SessionId, Slot};
+use sunstar_base::{GroupId, Sequence, SessionId, SessionOwner, Slot};
 
 use crate::WireError;
 use crate::flat::FlatTable;
@@ -35,6 +35,8 @@ pub enum Request<'a> {
         request: u64,
         /// The group.
         group: GroupId,
+        /// The gateway that asks, if the client is one.
+        owner: Option<SessionOwner>,
     },
     /// Closes a session of a group.
     CloseSession {
@@ -58,7 +60,7 @@ impl Request<'_> {
         match *self {
             Self::Write(WriteBatch { request, group, .. })
             | Self::Read(ReadBatch { request, group, .. })
-            | Self::OpenSession { request, group }
+            | Self::OpenSession { request, group, .. }
             | Self::CloseSession { request, group, .. } => (request, group),
             Self::Map { request } => (request, GroupId(0)),
         }
@@ -366,7 +368,13 @@ pub fn parse_request<'a>(frame: &Frame<'a>) -> Result<Request<'a>, WireError> {
         FrameKind::Read => read_batch(frame.body).map(Request::Read),
         FrameKind::OpenSession => {
             let (request, group) = route(frame)?;
-            Ok(Request::OpenSession { request, group })
+            let open = FlatTable::root(frame.body)?;
+            let owner = SessionOwner::from_words([
+                open.u64(schema::OpenSession::VT_NODE)?,
+                open.u64(schema::OpenSession::VT_CORE)?,
+                open.u64(schema::OpenSession::VT_STARTED)?,
+            ]);
+            Ok(Request::OpenSession { request, group, owner })
         }
         FrameKind::CloseSession => {
             let (request, group) = route(frame)?;

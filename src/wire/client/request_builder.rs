@@ -5,7 +5,7 @@ use std::{iter, mem};
 use sunstar_base::limits::{
     CALL_MAX, CLIENT_FRAME_BODY_MAX, FRAME_COMMANDS_MAX, KEY_MAX, VALUE_MAX,
 };
-use sunstar_base::{GroupId, Sequence, SessionId};
+use sunstar_base::{GroupId, Sequence, SessionId, SessionOwner};
 
 use super::request::Row;
 use super::{Operation, OperationKind};
@@ -281,6 +281,18 @@ const _: () = assert!(
 /// Appends an `OpenSession` frame to `out`.
 pub fn encode_open_session(request: u64, group: GroupId, out: &mut Vec<u8>) {
     let fields = [Field::U64(request), Field::U32(group.0)];
+    append_flat(FrameKind::OpenSession, &fields, out);
+}
+
+/// Appends a gateway's `OpenSession` frame to `out`.
+pub fn encode_open_owned_session(
+    request: u64,
+    group: GroupId,
+    owner: SessionOwner,
+    out: &mut Vec<u8>,
+) {
+    let [node, core, started] = owner.to_words().map(Field::U64);
+    let fields = [Field::U64(request), Field::U32(group.0), node, core, started];
     append_flat(FrameKind::OpenSession, &fields, out);
 }
 

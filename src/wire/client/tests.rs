@@ -159,7 +159,13 @@ fn sessions_and_maps_are_asked_for() {
     let map = encoded(|out| encode_map_request(3, out));
     let [open, close, map] = [&open, &close, &map].map(sole_frame);
     let read = |frame| format!("{:?}", parse_request(frame).expect("a request"));
-    assert_eq!(read(&open), "OpenSession { request: 1, group: GroupId(7) }");
+    assert_eq!(read(&open), "OpenSession { request: 1, group: GroupId(7), owner: None }");
+    let sent = sunstar_base::SessionOwner::from_words([4, 5, 6]).expect("a node");
+    let owned = encoded(|out| encode_open_owned_session(1, group, sent, out));
+    let Ok(Request::OpenSession { owner, .. }) = parse_request(&sole_frame(&owned)) else {
+        panic!("another request")
+    };
+    assert_eq!(owner, Some(sent));
     assert_eq!(
         read(&close),
         "CloseSession { request: 2, group: GroupId(7), session: SessionId(8) }"

@@ -1436,6 +1436,9 @@ impl<'a> ::flatbuffers::Follow<'a> for OpenSession<'a> {
 impl<'a> OpenSession<'a> {
   pub const VT_REQUEST: ::flatbuffers::VOffsetT = 4;
   pub const VT_GROUP: ::flatbuffers::VOffsetT = 6;
+  pub const VT_NODE: ::flatbuffers::VOffsetT = 8;
+  pub const VT_CORE: ::flatbuffers::VOffsetT = 10;
+  pub const VT_STARTED: ::flatbuffers::VOffsetT = 12;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -1447,6 +1450,9 @@ impl<'a> OpenSession<'a> {
     args: &'args OpenSessionArgs
   ) -> ::flatbuffers::WIPOffset<OpenSession<'bldr>> {
     let mut builder = OpenSessionBuilder::new(_fbb);
+    builder.add_started(args.started);
+    builder.add_core(args.core);
+    builder.add_node(args.node);
     builder.add_request(args.request);
     builder.add_group(args.group);
     builder.finish()
@@ -1467,6 +1473,27 @@ impl<'a> OpenSession<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<u32>(OpenSession::VT_GROUP, Some(0)).unwrap()}
   }
+  #[inline]
+  pub fn node(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(OpenSession::VT_NODE, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn core(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(OpenSession::VT_CORE, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn started(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(OpenSession::VT_STARTED, Some(0)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for OpenSession<'_> {
@@ -1477,6 +1504,9 @@ impl ::flatbuffers::Verifiable for OpenSession<'_> {
     v.visit_table(pos)?
      .visit_field::<u64>("request", Self::VT_REQUEST, false)?
      .visit_field::<u32>("group", Self::VT_GROUP, false)?
+     .visit_field::<u64>("node", Self::VT_NODE, false)?
+     .visit_field::<u64>("core", Self::VT_CORE, false)?
+     .visit_field::<u64>("started", Self::VT_STARTED, false)?
      .finish();
     Ok(())
   }
@@ -1484,6 +1514,9 @@ impl ::flatbuffers::Verifiable for OpenSession<'_> {
 pub struct OpenSessionArgs {
     pub request: u64,
     pub group: u32,
+    pub node: u64,
+    pub core: u64,
+    pub started: u64,
 }
 impl<'a> Default for OpenSessionArgs {
   #[inline]
@@ -1491,6 +1524,9 @@ impl<'a> Default for OpenSessionArgs {
     OpenSessionArgs {
       request: 0,
       group: 0,
+      node: 0,
+      core: 0,
+      started: 0,
     }
   }
 }
@@ -1507,6 +1543,18 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> OpenSessionBuilder<'a, 'b, A>
   #[inline]
   pub fn add_group(&mut self, group: u32) {
     self.fbb_.push_slot::<u32>(OpenSession::VT_GROUP, group, 0);
+  }
+  #[inline]
+  pub fn add_node(&mut self, node: u64) {
+    self.fbb_.push_slot::<u64>(OpenSession::VT_NODE, node, 0);
+  }
+  #[inline]
+  pub fn add_core(&mut self, core: u64) {
+    self.fbb_.push_slot::<u64>(OpenSession::VT_CORE, core, 0);
+  }
+  #[inline]
+  pub fn add_started(&mut self, started: u64) {
+    self.fbb_.push_slot::<u64>(OpenSession::VT_STARTED, started, 0);
   }
   #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> OpenSessionBuilder<'a, 'b, A> {
@@ -1528,6 +1576,9 @@ impl ::core::fmt::Debug for OpenSession<'_> {
     let mut ds = f.debug_struct("OpenSession");
       ds.field("request", &self.request());
       ds.field("group", &self.group());
+      ds.field("node", &self.node());
+      ds.field("core", &self.core());
+      ds.field("started", &self.started());
       ds.finish()
   }
 }

@@ -23,7 +23,7 @@ use std::collections::VecDeque;
 
 use sunstar_base::limits::SESSION_WINDOW_MAX;
 use sunstar_base::{ConnectionId, GroupId, Micros, NodeId, Sequence, SessionId, Time};
-use sunstar_wire::client::{FOLLOWS, encode_open_session};
+use sunstar_wire::client::{FOLLOWS, encode_open_owned_session, encode_open_session};
 
 use super::batch::{Batch, BatchState, Staged};
 use super::fields::Fields;
@@ -264,7 +264,12 @@ impl Channel {
             return;
         }
         let request = shared.take_request();
-        encode_open_session(request, self.group, shared.output(link));
+        match shared.owner {
+            Some(owner) => {
+                encode_open_owned_session(request, self.group, owner, shared.output(link));
+            }
+            None => encode_open_session(request, self.group, shared.output(link)),
+        }
         self.session = Session::Opening { request, on: link, at: shared.now };
         shared.wake_before(shared.now + shared.options.request_timeout);
     }

@@ -3,7 +3,7 @@
 //! Frames are lent rather than given, because their channels keep them to send them again. Sessions, retries and routing
 //! are those of any connection.
 
-use sunstar_base::{ConnectionId, NodeId, PeerCore, Time};
+use sunstar_base::{ConnectionId, NodeId, PeerCore, SessionOwner, Time};
 use sunstar_placement::ShardMap;
 use sunstar_wire::client::LocalReply;
 use sunstar_wire::frame::trusted_frames;
@@ -13,6 +13,11 @@ use crate::core::link::{Loan, Purpose};
 
 #[doc(hidden)]
 impl Core {
+    /// Opens sessions in the name of this gateway, which ends those of its earlier runs.
+    pub const fn set_owner(&mut self, owner: SessionOwner) {
+        self.shared.owner = Some(owner);
+    }
+
     /// In place of `handle_connected`: the address is that of the client's own `node`, which has `smp` cores.
     pub fn handle_connected_locally(
         &mut self,

@@ -121,7 +121,7 @@ fn records_stand_in_their_places() {
     misplaced(&[&header, &slot(0), &session], kind::SESSION);
     misplaced(&[&header, &session, &slot(0), &result(1, 0)], kind::RESULT);
     misplaced(&[&header, &end, &end], kind::END);
-    assert_eq!(refused(&[&header, &[14]]), RestoreError::UnknownRecord(14));
+    assert_eq!(refused(&[&header, &[15]]), RestoreError::UnknownRecord(15));
 }
 
 #[test]

@@ -84,14 +84,14 @@ fn a_bursts_storage_is_given_back() {
 fn a_full_table_takes_a_session_once_others_are_idle() {
     let mut sessions = Sessions::default();
     for id in 0..SESSIONS_MAX as u64 {
-        assert_eq!(sessions.open(SessionId(id), NOW), Ok(()));
+        assert_eq!(sessions.open(SessionId(id), None, NOW), Ok(()));
     }
     let next = SessionId(SESSIONS_MAX as u64);
-    assert_eq!(sessions.open(next, later(SESSION_IDLE_MAX.0)), Err(SessionError::Full));
+    assert_eq!(sessions.open(next, None, later(SESSION_IDLE_MAX.0)), Err(SessionError::Full));
 
     let used = sessions.begin_batch(SessionId(7), Sequence(1), later(5)).map(|_| ());
     assert_eq!(used, Ok(()));
-    assert_eq!(sessions.open(next, later(SESSION_IDLE_MAX.0 + 1)), Ok(()));
+    assert_eq!(sessions.open(next, None, later(SESSION_IDLE_MAX.0 + 1)), Ok(()));
     let open: Vec<u64> = sessions.list.iter().map(|(id, _)| id.0).collect();
     assert_eq!(open, [7, next.0]);
     let expired = sessions.begin_batch(SessionId(8), Sequence(1), NOW).map(|_| ());
@@ -101,8 +101,8 @@ fn a_full_table_takes_a_session_once_others_are_idle() {
 #[test]
 fn bytes_follow_the_results_held() {
     let mut sessions = Sessions::default();
-    sessions.open(SessionId(1), NOW).expect("there is room");
-    sessions.open(SessionId(2), NOW).expect("there is room");
+    sessions.open(SessionId(1), None, NOW).expect("there is room");
+    sessions.open(SessionId(2), None, NOW).expect("there is room");
     let (session, sums) = sessions.begin_batch(SessionId(2), Sequence(1), NOW).expect("open");
     sums.remember(session, Sequence(10), result(1));
     assert_eq!(sessions.bytes(), 2 * SESSION_OVERHEAD + 10 * RESULT_BYTES);

@@ -195,10 +195,12 @@ impl Answers {
                 at.position +=
                     u32::try_from(batch.len()).expect("a frame's commands are counted in 16 bits");
             }
-            Ok(Request::OpenSession { .. }) => match hosted.machine.open_session(at.ordinal) {
-                Ok(session) => head.session = session,
-                Err(error) => head.outcome = outcome_of(error),
-            },
+            Ok(Request::OpenSession { owner, .. }) => {
+                match hosted.machine.open_session_for(owner, at.ordinal) {
+                    Ok(session) => head.session = session,
+                    Err(error) => head.outcome = outcome_of(error),
+                }
+            }
             Ok(Request::CloseSession { session, .. }) => hosted.machine.close_session(session),
             // The leader admits no such frame. If one is in the log, all replicas skip it alike.
             Ok(Request::Read(_) | Request::Map { .. }) | Err(_) => {
