@@ -280,6 +280,8 @@ rules! {
             separates_draws,
             /// Whether a session records the gateway that opened it, and ends when a later run of that gateway opens one.
             has_session_owners,
+            /// Whether a node suspends the waiters of a closed connection on all its cores, so that gateways need no link to each.
+            relays_hang_ups,
             /// Whether the hash of two counters, such as a ticket and a slot, depends on each and not only on their XOR.
             hashes_counters_apart,
             /// Whether a transaction that reads a remaining lifetime runs no earlier than its keys were locked.

@@ -185,6 +185,11 @@ pub enum CoreMessage {
         /// Whole frames.
         bytes: Vec<u8>,
     },
+    /// A connection is closed whose writes the sender has forwarded.
+    ClientClosed {
+        /// The sender's connection.
+        connection: ConnectionId,
+    },
     /// The replies to forwarded requests of a gateway's connection.
     LocalReplies(LocalReplies),
     /// An announcement of a group's members and leader.

@@ -12,7 +12,7 @@ use crate::api::Credentials;
 pub(super) enum Purpose {
     /// Asking for the shard map.
     Map,
-    /// The commands of all channels whose groups are at home on this core of the node they ask.
+    /// The commands of all channels whose frames this core takes: it has their groups, or relays to them.
     Commands(PeerCore),
 }
 

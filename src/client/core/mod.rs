@@ -22,6 +22,7 @@ mod machine;
 mod map_fetch;
 mod planted;
 mod queued;
+mod relay;
 mod routing;
 mod shared;
 mod sources;

@@ -15,6 +15,7 @@ use super::batch::{Batch, Staged, strays_of};
 use super::completions::Completions;
 use super::held::{Held, Key};
 use super::link::{LINGER, Link, Phase, Purpose};
+use super::relay::Relay;
 use super::routing::Routing;
 use super::sources::Sources;
 use super::stray::{Caller, Stray};
@@ -30,6 +31,8 @@ pub(super) struct Shared {
     pub(super) marks_chains: bool,
     /// The gateway that this client belongs to, if any.
     pub(super) owner: Option<SessionOwner>,
+    /// Present if the connections to each other node are limited.
+    pub(super) relay: Option<Relay>,
     /// The newest moment that the driver named; never goes back.
     pub(super) now: Time,
     /// The earliest moment at which something may have run out; may be too early, never too late.
@@ -108,6 +111,7 @@ impl Shared {
             outwaits_long_calls: false,
             marks_chains: true,
             owner: None,
+            relay: None,
             routing: None,
             map_stale: true,
             links: VecMap::new(),
@@ -171,6 +175,17 @@ impl Shared {
         PeerCore { node, core: ShardMap::home_core(group, smp) }
     }
 
+    /// The group at whose home core the frames of `group` enter `node`.
+    pub(super) fn entry_group(&self, node: NodeId, group: GroupId) -> GroupId {
+        let Some(relay) = self.relay.filter(|it| it.own != node) else { return group };
+        let relaying = self.home(node, relay.group);
+        let direct = self.links.values().find_map(|link| match link.purpose {
+            Purpose::Commands(end) if end.node == node && end != relaying => Some(end),
+            _ => None,
+        });
+        if direct.is_none_or(|end| end == self.home(node, group)) { group } else { relay.group }
+    }
+
     /// Begins a connection to `address`; `group`: the hello names it.
     pub(super) fn connect(
         &mut self,
@@ -188,9 +203,10 @@ impl Shared {
         connection
     }
 
-    /// A channel uses the connection to the core of `node` that has `group` from now on; it is begun if
+    /// A channel uses the connection to the core of `node` that takes the frames of `group` from now on; it is begun if
     /// there is none.
     pub(super) fn join(&mut self, node: NodeId, group: GroupId, address: String) -> ConnectionId {
+        let group = self.entry_group(node, group);
         let purpose = Purpose::Commands(self.home(node, group));
         let standing = self.links.iter().find(|(_, link)| link.purpose == purpose);
         let connection = match standing {
@@ -213,11 +229,12 @@ impl Shared {
         }
     }
 
-    /// Whether a connection that stands is the one for `group`: it leads to its home, or was begun for it.
+    /// Whether a connection that stands is the one for `group`: it leads to the core that takes its frames, or was begun for it.
     pub(super) fn suits(&self, connection: ConnectionId, group: GroupId) -> bool {
         let Some(link) = self.links.get(&connection) else { return false };
         let Purpose::Commands(home) = link.purpose else { return false };
-        link.group == group || home == self.home(home.node, group)
+        let entry = self.entry_group(home.node, group);
+        [group, entry].contains(&link.group) || home == self.home(home.node, entry)
     }
 
     /// Whether nothing at all came on the connection for as long as a frame may go unanswered.

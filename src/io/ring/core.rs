@@ -200,8 +200,10 @@ impl Core {
         let cores_of = |smp| u64::from(if smp == 0 { config.cores() } else { smp });
         let demand = Demand {
             cores: config.cores().into(),
+            other_nodes: self.peering.nodes().len() as u64,
             other_cores: self.peering.nodes().values().map(|it| cores_of(it.smp)).sum(),
             groups: self.peering.map().groups.len() as u64,
+            has_relays: self.reactor.cluster_version().rules().relays_hang_ups(),
             segments: config.memory / config.segment_bytes,
         };
         Budget::new(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX), demand)

@@ -38,9 +38,12 @@ const STRANGERS_MIN: u64 = 8;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Demand {
     pub(super) cores: u64,
+    pub(super) other_nodes: u64,
     /// The cores of all other nodes together.
     pub(super) other_cores: u64,
     pub(super) groups: u64,
+    /// Whether gateways have two connections to each node, rather than one to each core.
+    pub(super) has_relays: bool,
     /// The segments of logs that have grown as large as the node's memory.
     pub(super) segments: u64,
 }
@@ -60,12 +63,16 @@ pub(super) struct Budget {
 
 impl Budget {
     /// Divides `limit`. Demands are worst cases, so under a low limit each gets only a part, and clients are still served.
-    pub(super) fn new(limit: u64, Demand { cores, other_cores, groups, segments }: Demand) -> Self {
+    pub(super) fn new(limit: u64, demand: Demand) -> Self {
+        let Demand { cores, other_nodes, other_cores, groups, has_relays, segments } = demand;
         let spare = limit.saturating_sub(FIXED + FIXED_PER_CORE * cores);
-        // Two cores have a link in each direction, and two nodes a failure detector.
-        let links = JOINERS + 2 * (cores + 1) * other_cores;
-        // Each gateway connects to each core that leads a group.
-        let forwards = cores * other_cores.min(groups) + other_cores * cores.min(groups);
+        // Each core here with each other node, and each core there with this node.
+        let ends = cores * other_nodes + other_cores;
+        // Two nodes have a failure detector in each direction, and two cores that talk a link. A core talks to its counterpart,
+        // and to further cores for groups that exchange slots or whose nodes differ in size.
+        let links = JOINERS + 2 * other_nodes + 2 * (cores * other_cores).min(ends + groups);
+        let direct = cores * other_cores.min(groups) + other_cores * cores.min(groups);
+        let forwards = if has_relays { direct.min(2 * ends) } else { direct };
         let files = (FILES + FILES_PER_CORE * cores + segments).min(spare / 4);
         let (peers, admin) = (links.min(spare / 16), ADMINISTRATORS.min(spare / 16));
         let shared = spare - files - peers - admin;
@@ -151,7 +158,14 @@ impl<S: Copy> Strangers<S> {
 mod tests {
     use super::*;
 
-    const DEMAND: Demand = Demand { cores: 6, other_cores: 12, groups: 18, segments: 16 };
+    const DEMAND: Demand = Demand {
+        cores: 6,
+        other_nodes: 2,
+        other_cores: 12,
+        groups: 18,
+        has_relays: true,
+        segments: 16,
+    };
 
     #[test]
     fn every_use_gets_a_part_of_any_limit_that_a_node_starts_with() {
@@ -169,6 +183,14 @@ mod tests {
         }
         assert!(Budget::new(65_536, DEMAND).clients_max > 64_000);
         assert_eq!(Budget::new(3, DEMAND).clients_max, 0);
+    }
+
+    #[test]
+    fn thirty_large_nodes_leave_most_descriptors_to_clients() {
+        let large =
+            Demand { cores: 32, other_nodes: 29, other_cores: 29 * 32, groups: 960, ..DEMAND };
+        assert!(Budget::new(65_536, large).clients_max > 50_000);
+        assert!(Budget::new(65_536, Demand { has_relays: false, ..large }).clients_max < 25_000);
     }
 
     #[test]

@@ -85,7 +85,11 @@ impl Core {
                 }
             }
             (Role::Client, _) if backlog > UNSENT_MAX => {
-                return self.close(token, &CloseReason::TooSlow(backlog));
+                // A gateway's connection carries the replies of all cores.
+                let cores = if socket.permit.is_none() { self.mesh.cores() } else { 1 };
+                if backlog > UNSENT_MAX * cores {
+                    return self.close(token, &CloseReason::TooSlow(backlog));
+                }
             }
             _ => {}
         }

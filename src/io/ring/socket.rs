@@ -56,7 +56,8 @@ impl Handed {
 
 pub(super) struct Socket {
     stream: TcpStream,
-    permit: Option<Permit>,
+    /// Among native clients, only the gateways of other nodes have none.
+    pub(super) permit: Option<Permit>,
     /// The address of the other end.
     pub(super) address: SocketAddr,
     pub(super) role: Role,

@@ -224,6 +224,9 @@ fn route_elsewhere(core: &mut Core, waiting: Waiting, group: GroupId, frame: &Fr
     let is_here = member && group != META && group.lane() == 0;
     if is_here && home != config.core && waiting.origin.core.is_none() {
         let connection = waiting.origin.connection;
+        if frame.kind == FrameKind::Write && !is_local(connection) {
+            core.outbox.answers.waits.note_relayed(connection, home);
+        }
         let message = CoreMessage::Request { connection, frame: payload_of(frame.bytes) };
         core.forwards.push(CoreSend { to: home, message });
         return;
@@ -308,8 +311,21 @@ fn shrinks(operation: &Operation<'_>) -> bool {
 }
 
 /// Proposes that nothing is popped for the waiters of a closed connection until they are renewed.
-pub(crate) fn suspend_waiters(host: &mut Host, now: Time, connection: ConnectionId) {
-    let origin = Origin { core: None, connection };
+/// `core`: the connection's, if that is another.
+pub(crate) fn client_closed(
+    host: &mut Host,
+    now: Time,
+    core: Option<CoreId>,
+    connection: ConnectionId,
+) {
+    if core.is_none() {
+        for to in host.core.outbox.answers.waits.take_relayed(connection) {
+            host.core
+                .forwards
+                .push(CoreSend { to, message: CoreMessage::ClientClosed { connection } });
+        }
+    }
+    let origin = Origin { core, connection };
     for (group, route) in host.core.outbox.answers.waits.take_all_of(origin) {
         let (mut builder, mut bytes, sequence) = (RequestBuilder::new(), Vec::new(), Sequence(1));
         builder.push(&Operation {

@@ -9,7 +9,7 @@ use sunstar_wire::peer::{self, PeerMessage, StateMessage};
 
 use super::Reactor;
 use crate::admin::{Asked, Asker, Question};
-use crate::clients::routing::forwarded_frame;
+use crate::clients::routing::{client_closed, forwarded_frame};
 use crate::convert::{self, Incoming};
 use crate::effects::CoreMessage;
 use crate::master::map::map_overdue;
@@ -159,6 +159,9 @@ impl Reactor {
             }
             CoreMessage::Reply { connection, bytes } => {
                 self.host.core.outbox.relay(connection, &bytes);
+            }
+            CoreMessage::ClientClosed { connection } => {
+                client_closed(&mut self.host, now, Some(from), connection);
             }
             CoreMessage::LocalReplies(replies) => self.host.core.outbox.relay_local(replies),
             CoreMessage::Whereabouts { group, told } => {

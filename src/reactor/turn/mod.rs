@@ -17,7 +17,7 @@ use crate::agreement::Comparisons;
 use crate::backups::Backups;
 use crate::clients::Changes;
 use crate::clients::read_copies::{expire_read_copies, note_read_copies};
-use crate::clients::routing::{client_frame, give_notices, not_forwarded, suspend_waiters};
+use crate::clients::routing::{client_closed, client_frame, give_notices, not_forwarded};
 use crate::config::{ReactorConfig, RecoverError};
 use crate::effects::Effects;
 use crate::host::Host;
@@ -133,7 +133,9 @@ impl Reactor {
                 self.alarms.wall_clock_set(&mut self.host.core, now, offset);
             }
             // A closed connection's commands run their course: a hang-up undoes none.
-            Input::ClientClosed { connection } => suspend_waiters(&mut self.host, now, connection),
+            Input::ClientClosed { connection } => {
+                client_closed(&mut self.host, now, None, connection);
+            }
             Input::Tick => {}
         }
     }

@@ -3,7 +3,9 @@
 use std::net::SocketAddr;
 
 use sunstar_acl::LoginError;
-use sunstar_base::{AlignedBuf, Change, ClusterVersion, ConnectionId, Micros, Time};
+use sunstar_base::{
+    AlignedBuf, Change, ClusterVersion, ConnectionId, CoreId, Micros, PeerCore, Time,
+};
 use sunstar_txn::Unfinished;
 use sunstar_wire::client::ReplyHead;
 use sunstar_wire::pubsub::{ToBroker, ToGateway};
@@ -36,9 +38,14 @@ impl Gateway {
     }
 
     /// Sets the cluster version that is in force, or will be in a moment. Until then the gateway assumes the newest.
-    pub const fn see_version(&mut self, version: ClusterVersion) {
+    pub fn see_version(&mut self, version: ClusterVersion) {
         self.cx.rules = version.rules();
         self.cx.calls.core.mark_chains(self.cx.rules.stops_chains());
+        let own = PeerCore { node: self.cx.view.node, core: CoreId(self.cx.settings.core) };
+        self.cx
+            .calls
+            .core
+            .limit_links(self.cx.rules.relays_hang_ups().then_some(own), self.cx.settings.smp);
     }
 
     /// Sets the initial values of `proto-max-bulk-len` and `client-query-buffer-limit`.

@@ -53,7 +53,7 @@ pub(super) struct Channel {
     successor: Option<(NodeId, ConnectionId)>,
     /// No such connection is begun before this.
     successor_at: Time,
-    /// The connection to `target`, shared with all channels at home on the same core there. Frames sent on an
+    /// The connection to `target`, shared with all channels that enter at the same core there. Frames sent on an
     /// older connection may still be answered there.
     link: Option<ConnectionId>,
     session: Session,
@@ -245,6 +245,14 @@ impl Channel {
         let calls = std::mem::take(&mut self.calls).into_iter().chain(self.successor.take());
         for link in self.link.take().into_iter().chain(calls.map(|(_, link)| link)) {
             shared.leave(link);
+        }
+    }
+
+    /// Leaves a connection that a new limit does not allow. A busy channel stays, since its frames could overtake each other.
+    pub(super) fn leave_surplus_link(&mut self, shared: &mut Shared) {
+        let is_idle = self.in_flight.is_empty() && !self.has_work();
+        if is_idle && shared.entry_group(self.target, self.group) != self.group {
+            self.leave(shared);
         }
     }
 

@@ -10,12 +10,23 @@ use sunstar_wire::frame::trusted_frames;
 
 use super::{Core, Distrust};
 use crate::core::link::{Loan, Purpose};
+use crate::core::relay::Relay;
 
 #[doc(hidden)]
 impl Core {
     /// Opens sessions in the name of this gateway, which ends those of its earlier runs.
     pub const fn set_owner(&mut self, owner: SessionOwner) {
         self.shared.owner = Some(owner);
+    }
+
+    /// Limits the connections to each other node to two, for the `gateway` of a node with `smp` cores; `None` lifts the limit.
+    pub fn limit_links(&mut self, gateway: Option<PeerCore>, smp: u16) {
+        let relay = gateway.map(|it| Relay::of(it, smp));
+        if std::mem::replace(&mut self.shared.relay, relay) != relay {
+            for channel in &mut self.channels {
+                channel.leave_surplus_link(&mut self.shared);
+            }
+        }
     }
 
     /// In place of `handle_connected`: the address is that of the client's own `node`, which has `smp` cores.

@@ -4,11 +4,11 @@
 //! replica that answered its last call. If the route is lost, the client learns its result with its
 //! next renewal.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::call::arguments_of;
 use sunstar_base::collections::VecMap;
-use sunstar_base::{GroupId, Micros, SessionId, Slot, WallTime};
+use sunstar_base::{ConnectionId, CoreId, GroupId, Micros, SessionId, Slot, WallTime};
 use sunstar_kv::{self as kv, Machine};
 use sunstar_txn::envelope::waiter_id;
 use sunstar_wire::client::WriteBatch;
@@ -22,7 +22,11 @@ pub(crate) const SUSPENDING: SessionId = SessionId(u64::MAX);
 const KEPT_FOR: Micros = Micros::from_secs(5);
 
 #[derive(Default)]
-pub(crate) struct Waits(VecMap<GroupId, Routes>);
+pub(crate) struct Waits {
+    routes: VecMap<GroupId, Routes>,
+    /// The other cores to which each open socket has sent writes. Any of them may have its waiters.
+    relayed: BTreeMap<ConnectionId, BTreeSet<CoreId>>,
+}
 
 #[derive(Default)]
 struct Routes {
@@ -50,7 +54,7 @@ impl Waits {
     ) -> bool {
         let kv::Operation::Call { slot, call } = operation else { return false };
         let Some(id) = id_in(call) else { return false };
-        let Routes { by_token, swept } = self.0.entry(group).or_default();
+        let Routes { by_token, swept } = self.routes.entry(group).or_default();
         by_token.insert(token, Route { origin, slot, id: id.to_vec(), renewed: now });
         if now.0.abs_diff(swept.0) > KEPT_FOR.0 {
             by_token.retain(|_, route| now.0.abs_diff(route.renewed.0) <= KEPT_FOR.0);
@@ -61,11 +65,20 @@ impl Waits {
 
     /// Where to send the reply of a waiter that was served.
     pub(super) fn take(&mut self, group: GroupId, token: u64) -> Option<Origin> {
-        self.0.get_mut(&group)?.by_token.remove(&token).map(|route| route.origin)
+        self.routes.get_mut(&group)?.by_token.remove(&token).map(|route| route.origin)
+    }
+
+    pub(crate) fn note_relayed(&mut self, connection: ConnectionId, to: CoreId) {
+        self.relayed.entry(connection).or_default().insert(to);
+    }
+
+    /// The cores that must learn that `connection` is closed.
+    pub(crate) fn take_relayed(&mut self, connection: ConnectionId) -> BTreeSet<CoreId> {
+        self.relayed.remove(&connection).unwrap_or_default()
     }
 
     pub(crate) fn take_all_of(&mut self, origin: Origin) -> Vec<(GroupId, Route)> {
-        let all = self.0.iter_mut().flat_map(|(&group, routes)| {
+        let all = self.routes.iter_mut().flat_map(|(&group, routes)| {
             let own = routes.by_token.extract_if(.., move |_, route| route.origin == origin);
             own.map(move |(_, route)| (group, route))
         });

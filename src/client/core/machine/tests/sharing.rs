@@ -1,6 +1,6 @@
 //! One connection for all groups whose leaders are at home on one core.
 
-use sunstar_base::{SLOT_COUNT, Slot};
+use sunstar_base::{CoreId, PeerCore, SLOT_COUNT, Slot};
 
 use super::*;
 use crate::core::link::{LINGER, Phase, Purpose};
@@ -216,4 +216,55 @@ fn a_silent_connection_is_given_up_for_every_group_on_it() {
     appended(&world, 2);
     assert_eq!(world.core.counters().connections_lost, before.len() as u64);
     assert_eq!(world.core.counters().connections, 1 + 2 * 3 * 2);
+}
+
+/// Makes the client the gateway of `core` on a further node with 16 cores.
+fn limit_links(world: &mut World, core: u16) {
+    world.core.limit_links(Some(PeerCore { node: NodeId(4), core: CoreId(core) }), 16);
+}
+
+#[test]
+fn a_gateway_has_two_connections_to_a_node_and_every_core_relays_for_one() {
+    for smp_unsaid in [false, true] {
+        let mut relaying = BTreeSet::new();
+        for core in 0..16 {
+            let mut world = World::new(48, 1, Options::default());
+            (world.cluster.smp, world.cluster.smp_unsaid) = (16, smp_unsaid);
+            limit_links(&mut world, core);
+            append_all(&mut world, 0);
+            appended(&world, 1);
+            assert_eq!(world.core.counters().connections, 1 + 3 * 2);
+            relaying.extend(world.core.shared.links.values().filter_map(
+                |link| match link.purpose {
+                    Purpose::Commands(end) if link.users > 1 => Some(end),
+                    _ => None,
+                },
+            ));
+        }
+        assert_eq!(relaying.len(), 3 * 16);
+    }
+}
+
+#[test]
+fn nothing_is_relayed_to_a_single_group_or_to_two_cores() {
+    for (groups, smp) in [(1, 16), (GROUPS, 2)] {
+        let mut world = World::new(groups, 1, Options::default());
+        world.cluster.smp = smp;
+        limit_links(&mut world, 5);
+        append_all(&mut world, 0);
+        assert_eq!(world.cluster.forwarded, 0);
+    }
+}
+
+#[test]
+fn surplus_connections_end_when_the_limit_begins() {
+    let mut world = world(1, Options::default());
+    world.cluster.smp = 4;
+    append_all(&mut world, 0);
+    assert_eq!(links(&world).len(), 3 * 4);
+    limit_links(&mut world, 0);
+    append_all(&mut world, 1);
+    world.wait(LINGER);
+    appended(&world, 2);
+    assert_eq!(links(&world).len(), 3 * 2);
 }
