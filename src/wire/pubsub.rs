@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use sunstar_base::call::push_argument as push_blob;
+use sunstar_base::checksum::crc32c;
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::settings::{ClusterSettings, KEYSPACE_EVENTS, SPREAD_EVENTS};
-use sunstar_base::{GroupId, Micros};
+use sunstar_base::{CoreId, GroupId, Micros};
 
 use super::WireError;
 use super::backup::Fields;
@@ -60,6 +61,34 @@ impl Notifications {
     }
 }
 
+/// A summary of a core's subscriptions: one bit for all patterns, and one for each hash of a channel's name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Interest(pub [u8; Interest::BYTES]);
+
+impl Interest {
+    /// Its size. A core with a hundred channels gets one in forty of the other messages.
+    pub const BYTES: usize = 512;
+    /// Matches no message.
+    pub const NONE: Self = Self([0; Self::BYTES]);
+    /// Matches every message.
+    pub const ALL: Self = Self([u8::MAX; Self::BYTES]);
+
+    /// The bit of a subscription.
+    pub fn bit_of(kind: Kind, name: &[u8]) -> usize {
+        if kind == Kind::Pattern { 0 } else { 1 + crc32c(name) as usize % (8 * Self::BYTES - 1) }
+    }
+
+    /// Sets a bit.
+    pub const fn insert(&mut self, bit: usize) {
+        self.0[bit / 8] |= 1 << (bit % 8);
+    }
+
+    /// Whether a bit is set.
+    pub const fn contains(&self, bit: usize) -> bool {
+        self.0[bit / 8] >> (bit % 8) & 1 == 1
+    }
+}
+
 /// One request to a gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Request<'a> {
@@ -79,6 +108,8 @@ pub enum Request<'a> {
     Piece(BatchId, u32, &'a [u8]),
     /// Do to your clients what this `CLIENT` command does, which the client with this ID has sent as these bytes.
     Clients(u64, &'a [u8]),
+    /// For the brokers of one node: from now on, this core needs only the messages that match this [`Interest`].
+    Listen(CoreId, &'a [u8; Interest::BYTES]),
 }
 
 /// Encoded requests, known to be well-formed.
@@ -197,6 +228,11 @@ impl Batch {
                 out.push(7);
                 out.extend(asker.to_le_bytes());
                 push_blob(out, command);
+            }
+            Request::Listen(core, interest) => {
+                out.push(8);
+                out.extend(core.0.to_le_bytes());
+                push_blob(out, interest);
             }
         }
         self.count += 1;
@@ -343,6 +379,13 @@ fn read_request<'a>(fields: &mut Fields<'a>) -> Result<Request<'a>, WireError> {
         }
         6 => Request::Piece(BatchId::read(fields)?, fields.u32()?, fields.blob()?),
         7 => Request::Clients(fields.u64()?, fields.blob()?),
+        8 => {
+            let core = CoreId(u16::from_le_bytes([fields.u8()?, fields.u8()?]));
+            Request::Listen(
+                core,
+                fields.blob()?.try_into().map_err(|_| unknown("form of request", 8))?,
+            )
+        }
         tag => return Err(unknown("request", tag)),
     })
 }
@@ -372,6 +415,7 @@ mod tests {
             Request::Begin(ID, Kind::Channel, b"news", 5 << 20),
             Request::Piece(ID, 1 << 20, b"bytes"),
             Request::Clients(5, b"command"),
+            Request::Listen(CoreId(300), &Interest::ALL.0),
         ] {
             assert!(Batch::from(request).requests().eq([request]));
             let packet = Packet::Batch(ID, request.into());

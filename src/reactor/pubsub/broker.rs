@@ -6,7 +6,9 @@ use std::rc::Rc;
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, Micros, NodeId, PeerCore, Time};
-use sunstar_wire::pubsub::{Answer, Batch, BatchId, Notifications, Packet, Request};
+use sunstar_wire::pubsub::{
+    Answer, Batch, BatchId, Interest, Kind, Notifications, Packet, Request,
+};
 
 use super::stream::{Parcel, RESEND_AFTER, Stream};
 
@@ -63,6 +65,8 @@ pub(crate) struct Broker {
     /// The newest batch of each other node's core and, once it is served, its answers.
     received: VecMap<PeerCore, (BatchId, Option<Vec<Answer>>)>,
     pub(super) setting: Notifications,
+    /// The messages that each core of this node has last asked for. A core that has not asked gets all.
+    interests: VecMap<CoreId, Interest>,
     /// The numbers of batches with scripts' messages that may not have arrived everywhere, each
     /// with the end of the wait for it.
     scripted: VecDeque<(u64, Time)>,
@@ -86,6 +90,7 @@ impl Broker {
             streams: VecMap::new(),
             received: VecMap::new(),
             setting: Notifications::default(),
+            interests: VecMap::new(),
             scripted: VecDeque::new(),
             due: None,
             packets: Vec::new(),
@@ -119,7 +124,7 @@ impl Broker {
         Some(self.scripted.front()?.0..=last)
     }
 
-    /// Sends requests to all gateways of this node and of these other `nodes`.
+    /// Sends requests to these other `nodes`, and to the gateways of this node that may need them.
     pub(super) fn submit(
         &mut self,
         now: Time,
@@ -129,7 +134,7 @@ impl Broker {
     ) {
         let core = self.core;
         let peers = nodes.map(|node| Party::Peer(PeerCore { node, core }));
-        self.fan_out(now, ticket.map(Asker::Ticket), self.own_node().chain(peers), batch);
+        self.fan_out(now, ticket.map(Asker::Ticket), self.own_node(&batch).chain(peers), batch);
     }
 
     pub(super) fn refuse(&mut self, now: Time, ticket: u64) {
@@ -142,7 +147,7 @@ impl Broker {
         match (packet, from) {
             (Packet::Batch(id, batch), Party::Peer(peer)) => {
                 if self.admit(peer, id) {
-                    self.fan_out(now, Some(Asker::Broker(from, id)), self.own_node(), batch);
+                    self.fan_out(now, Some(Asker::Broker(from, id)), self.own_node(&batch), batch);
                 }
             }
             (Packet::Batch(id, batch), _) => {
@@ -222,8 +227,12 @@ impl Broker {
         batch: Batch,
     ) {
         for request in batch.requests() {
-            if let Request::Configure(setting) = request {
-                self.setting = self.setting.max(setting);
+            match request {
+                Request::Configure(setting) => self.setting = self.setting.max(setting),
+                Request::Listen(core, interest) => {
+                    _ = self.interests.insert(core, Interest(*interest));
+                }
+                _ => {}
             }
         }
         self.numbered += 1;
@@ -277,15 +286,29 @@ impl Broker {
         }
     }
 
-    /// The parties through which all gateways of this node are reached.
-    fn own_node(&self) -> impl Iterator<Item = Party> + use<> {
-        let own = self.core;
-        (0..self.smp)
-            .map(CoreId)
-            .map(move |it| if it == own { Party::Gateway } else { Party::Core(it) })
+    /// The core's own gateway, and the node's other cores that may need `batch`.
+    fn own_node(&self, batch: &Batch) -> impl Iterator<Item = Party> + use<> {
+        let bits = if self.interests.is_empty() { None } else { bits_of(batch) };
+        let party = |core| match (self.interests.get(&core), &bits) {
+            _ if core == self.core => Some(Party::Gateway),
+            (Some(interest), Some(bits)) if !bits.iter().any(|&it| interest.contains(it)) => None,
+            _ => Some(Party::Core(core)),
+        };
+        (0..self.smp).map(CoreId).filter_map(party).collect::<Vec<_>>().into_iter()
     }
 
     const fn party_of(&self, node: NodeId) -> Party {
         Party::Peer(PeerCore { node, core: self.core })
     }
+}
+
+/// The bits of the subscriptions that a batch's messages may match; `None` if it has a request for every gateway.
+fn bits_of(batch: &Batch) -> Option<Vec<usize>> {
+    let mut bits = Vec::new();
+    for request in batch.requests() {
+        let Request::Publish(kind, channel, _) = request else { return None };
+        bits.push(Interest::bit_of(kind, channel));
+        bits.extend((kind == Kind::Channel).then(|| Interest::bit_of(Kind::Pattern, b"")));
+    }
+    Some(bits)
 }

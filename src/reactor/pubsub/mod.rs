@@ -6,11 +6,12 @@
 //! ```text
 //!  gateway ──▶ broker ─┬─▶ its gateway
 //!                      ├─▶ the node's other brokers ──▶ their gateways
-//!                      └─▶ one broker of each other node ──▶ all gateways there, likewise
+//!                      └─▶ one broker of each other node ──▶ the gateways there, likewise
 //! ```
 //!
 //! Acknowledgements return along the same arrows, with the number of receivers. A publisher waits for them, so it cannot
-//! outrun the cluster. Only a gateway knows its subscriptions, so they are in force at once and cost no messages.
+//! outrun the cluster. A message skips the cores that have said that nobody listens there (`Request::Listen`). It skips no
+//! node: one that is cut off or has restarted could not announce a new subscriber, who would miss messages unnoticed.
 //!
 //! Nobody waits for a node that is down. Its requests are kept for a while, because it may already have subscribers when
 //! the failure detector still calls it down. If they are dropped, it is told so.

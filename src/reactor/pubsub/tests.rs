@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::{CoreId, Micros, NodeId, PeerCore, Time};
-use sunstar_wire::pubsub::{Answer, Kind, Notifications, Packet, Request};
+use sunstar_wire::pubsub::{Answer, Interest, Kind, Notifications, Packet, Request};
 
 use super::broker::{Broker, Contact, Party, REMOTE_FLIGHT};
 use super::stream::{ACK_TIMEOUT, QUEUED_MAX, RETENTION};
@@ -274,4 +274,36 @@ fn a_long_message_that_nobody_waits_for_is_not_dropped_for_its_size() {
     network.submit(at(1, 0), None, Request::Publish(Kind::Channel, b"long", &message));
     network.pass(MOMENT);
     assert!(network.heard.values().all(|heard| heard == &["long"]));
+}
+
+#[test]
+fn a_message_skips_the_cores_that_do_not_listen() {
+    let mut network = Network::new();
+    for (core, kind) in [(1, Kind::Channel), (2, Kind::Pattern)] {
+        let mut interest = Interest::NONE;
+        interest.insert(Interest::bit_of(kind, b"a"));
+        let batch = Request::Listen(CoreId(core), &interest.0).into();
+        network.brokers.get_mut(&at(3, core)).unwrap().submit(
+            Time(0),
+            None,
+            std::iter::empty(),
+            batch,
+        );
+    }
+    network.pass(MOMENT);
+    for from in [at(1, 0), at(3, 0)] {
+        network.heard.clear();
+        for request in [
+            Request::Publish(Kind::Channel, b"a", b""),
+            Request::Publish(Kind::Channel, b"b", b""),
+            Request::Publish(Kind::Shard, b"c", b""),
+            Request::Lost(STEP),
+        ] {
+            network.submit(from, Some(0), request);
+            network.pass(MOMENT);
+        }
+        assert_eq!(network.heard[&at(3, 1)], ["a", "lost"]);
+        assert_eq!(network.heard[&at(3, 2)], ["a", "b", "lost"]);
+    }
+    assert_eq!(network.counts, [6, 5, 4, 0].repeat(2));
 }

@@ -6,7 +6,7 @@ use sunstar_wire::pubsub::{Audience, Kind, Request};
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Handled, Verdict};
-use crate::pubsub::{Format, SUBSCRIBE, UNSUBSCRIBE, route_shard_channels};
+use crate::pubsub::{Format, UNSUBSCRIBE, route_shard_channels};
 
 pub(super) fn publish(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     // A subscriber must find what the publisher wrote before.
@@ -55,11 +55,7 @@ pub(super) fn subscribe(gateway: &mut Gateway, state: &mut Connection, args: Arg
         }
         route_shard_channels(&mut gateway.cx, state, args.from(1))?;
     }
-    for name in args.from(1) {
-        gateway.pubsub.add(state, kind, name, gateway.cx.now);
-        state.confirm(SUBSCRIBE, kind, Some(name));
-    }
-    Ok(Verdict::Done)
+    Ok(gateway.pubsub.subscribe(&mut gateway.cx, state, kind, args.from(1)))
 }
 
 pub(super) fn unsubscribe(

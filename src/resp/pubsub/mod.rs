@@ -1,10 +1,12 @@
 //! Pub/Sub for one core's clients.
 //!
 //! Subscriptions exist only in their core's gateway (`subscriptions`). A command that concerns others is submitted to
-//! the reactor's broker (`requests`), which has every gateway serve it (`serving`), this one included.
+//! the reactor's broker (`requests`), which has every gateway serve it (`serving`), this one included. Messages skip
+//! the cores that have no use for them (`listening`).
 
 mod announcing;
 mod arrivals;
+mod listening;
 mod notifications;
 mod requests;
 mod serving;
@@ -16,5 +18,5 @@ pub(crate) use announcing::announce;
 pub(crate) use notifications::{each_letter, letters_of, text_of};
 pub(crate) use serving::BatchLimits;
 pub(crate) use state::PubSub;
-pub(crate) use subscriptions::{SUBSCRIBE, UNSUBSCRIBE, route_shard_channels};
+pub(crate) use subscriptions::{UNSUBSCRIBE, route_shard_channels};
 pub(crate) use waiter::Format;

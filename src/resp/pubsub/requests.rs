@@ -148,6 +148,7 @@ impl PubSub {
                 state.settle(place, true, |_| {});
                 cx.proceed(connection);
             }
+            Waiter::Subscription(confirmation) => self.confirm(cx, &confirmation),
             Waiter::Nobody => {}
         }
     }

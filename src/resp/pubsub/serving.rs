@@ -49,6 +49,9 @@ impl PubSub {
         match request {
             Request::Publish(kind, channel, message) => {
                 answer.count = self.publish(cx, (kind, channel), Ok(message), left);
+                if answer.count == 0 {
+                    self.note_miss(cx);
+                }
             }
             Request::Begin(id, kind, channel, length) => {
                 let message = (kind, channel, length as usize);
@@ -73,6 +76,7 @@ impl PubSub {
             }
             Request::Configure(setting) => self.notifications = self.notifications.max(setting),
             Request::Lost(age) => self.cut_subscribers_older_than(cx, age),
+            Request::Listen(..) => {}
             Request::Clients(..) => unreachable!("it concerns no subscriber"),
         }
         answer

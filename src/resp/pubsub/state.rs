@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{ConnectionId, Time};
-use sunstar_wire::pubsub::{BatchId, Kind, Notifications};
+use sunstar_wire::pubsub::{BatchId, Interest, Kind, Notifications};
 
 use super::waiter::Waiter;
 use crate::context::CutReason;
@@ -23,6 +23,26 @@ pub(crate) struct PubSub {
     /// How many tickets were given out, which numbers the next.
     pub(super) tickets: u64,
     pub(crate) notifications: Notifications,
+    pub(super) listening: Box<Listening>,
+}
+
+/// What the node's brokers know of this core's subscriptions.
+#[derive(Debug)]
+pub(super) struct Listening {
+    /// The interest that the brokers were last sent. It covers every subscription.
+    pub(super) announced: Interest,
+    /// The part of `announced` that every broker has, and that no announcement in flight takes away.
+    pub(super) known: Interest,
+    /// How many commands wait for an announcement. Meanwhile `announced` only grows.
+    pub(super) unconfirmed: usize,
+    /// The messages without a receiver since the interest was last computed.
+    pub(super) misses: usize,
+}
+
+impl Default for Listening {
+    fn default() -> Self {
+        Self { announced: Interest::ALL, known: Interest::ALL, unconfirmed: 0, misses: 0 }
+    }
 }
 
 /// A long message of which a part has arrived.

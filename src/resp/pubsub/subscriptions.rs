@@ -14,12 +14,12 @@ use crate::protocol::{Unfit, Verdict};
 const OVERHEAD: usize = 192;
 
 /// The commands, and the first words of their confirmations, by `Kind`.
-pub(crate) const SUBSCRIBE: [&str; 3] = ["subscribe", "psubscribe", "ssubscribe"];
+pub(super) const SUBSCRIBE: [&str; 3] = ["subscribe", "psubscribe", "ssubscribe"];
 
 pub(crate) const UNSUBSCRIBE: [&str; 3] = ["unsubscribe", "punsubscribe", "sunsubscribe"];
 
 impl PubSub {
-    pub(crate) fn add(&mut self, state: &mut Connection, kind: Kind, name: &[u8], since: Time) {
+    pub(super) fn add(&mut self, state: &mut Connection, kind: Kind, name: &[u8], since: Time) {
         let own = state
             .subscriber
             .get_or_insert_with(|| Box::new(Subscriber { since, ..Subscriber::default() }));

@@ -1,6 +1,6 @@
 //! What waits for the broker, and how its answers become a reply.
 
-use sunstar_wire::pubsub::Answer;
+use sunstar_wire::pubsub::{Answer, Interest};
 use sunstar_wire::resp::Writer;
 
 use crate::connection::Awaited;
@@ -20,7 +20,16 @@ pub(crate) enum Waiter {
     Inquiry(Box<Inquiry>),
     /// A command that is executed again, and then finds the answer in its `Prefetch`.
     Prefetch(Awaited),
+    Subscription(Box<Confirmation>),
     Nobody,
+}
+
+/// The replies to a `SUBSCRIBE`, which wait until all brokers of the node have `interest`.
+#[derive(Debug)]
+pub(crate) struct Confirmation {
+    pub(super) awaited: Awaited,
+    pub(super) replies: Vec<u8>,
+    pub(super) interest: Interest,
 }
 
 /// How the broker's answers become a reply.

@@ -4,10 +4,10 @@ use std::rc::Rc;
 
 use sunstar_base::{Change, ConnectionId, GroupId, Micros, NodeId};
 use sunstar_fake_cluster::cluster::Faults;
-use sunstar_wire::pubsub::{BatchId, Kind, Request, ToBroker, ToGateway};
+use sunstar_wire::pubsub::{BatchId, Interest, Kind, Request, ToBroker, ToGateway};
 
 use super::cores::Node;
-use super::{Door, view};
+use super::{Door, Output, view};
 
 impl Door {
     /// A broker that knows no other gateway. Run 0 stands for what came from elsewhere.
@@ -201,4 +201,49 @@ fn invalidations_are_redirected_within_and_between_cores() {
         change(&mut node, vec![Change::Any]);
         node.doors[0].check(client, "", &format!(">2 tracking-redir-broken :{id}"));
     }
+}
+
+/// Takes what the gateway has for its broker, which must be announcements. Returns their tickets and interests.
+fn announcements(door: &mut Door) -> Vec<(u64, Interest)> {
+    let mut all = Vec::new();
+    while let Some(output) = door.gateway.poll() {
+        assert!(!matches!(output, Output::Send { .. }), "{output:?}");
+        if let Output::PubSub(ToBroker::Submit(ticket, _, batch)) = output {
+            let Some(Request::Listen(_, bits)) = batch.requests().next() else {
+                panic!("{batch:?}")
+            };
+            all.push((ticket, Interest(*bits)));
+        }
+    }
+    all
+}
+
+#[test]
+fn a_core_stops_listening_and_confirms_a_subscription_once_the_brokers_know_of_it() {
+    let mut door = Door::of_core(1, 2, Faults::default());
+    let (client, other) = (door.connect(1), door.connect(2));
+    door.check(client, "SUBSCRIBE a", "*3 subscribe a :1");
+    let unheard = Request::Publish(Kind::Channel, b"b", b"x");
+    door.gateway
+        .brokered(ToGateway::Serve(message(0), [unheard; 100].into_iter().collect()), door.now);
+    let mut interest = Interest::NONE;
+    interest.insert(Interest::bit_of(Kind::Channel, b"a"));
+    assert_eq!(announcements(&mut door), [(1, interest.clone())]);
+
+    door.gateway.received(client, b"SUBSCRIBE b\r\nPING\r\n", door.now);
+    door.gateway.received(other, b"SUBSCRIBE b\r\n", door.now);
+    interest.insert(Interest::bit_of(Kind::Channel, b"b"));
+    assert_eq!(announcements(&mut door), [(2, interest.clone()), (3, interest)]);
+    door.serve(unheard);
+    assert_eq!(door.heard(client), "");
+    door.gateway.closed(other);
+    for ticket in 1..=3 {
+        door.gateway.brokered(ToGateway::Done(ticket, Vec::new()), door.now);
+    }
+    door.check(client, "RESET", "*3 subscribe b :2 *3 message b x *2 pong  +RESET");
+    door.check(
+        client,
+        "MULTI;SUBSCRIBE c;PUBLISH c y;EXEC",
+        "+OK +QUEUED +QUEUED *2 *3 subscribe c :1 :1 *3 message c y",
+    );
 }
