@@ -1,7 +1,7 @@
 //! `SCAN`, `KEYS`, `RANDOMKEY`, `DBSIZE`, `FLUSHALL`, `FLUSHDB`: the keys of all slots that clients look for at this
 //! node, and `CLUSTER COUNTKEYSINSLOT` and `GETKEYSINSLOT`.
 //!
-//! The runs of slots are read one after another, each from the group that serves it at that time.
+//! The runs of slots are taken in order, each from the group that serves it at that time. `ReadAhead` overlaps the reads.
 //!
 //! A cursor of `SCAN` is where to go on: the slot in the lower 14 bits, the place in it above them. Nothing is
 //! kept for it.
@@ -19,7 +19,7 @@ use crate::plan::{ExecReply, Step, Steps, Traits, Work};
 use crate::protocol::{
     Answered, Args, Extent, Failure, Handled, Refusal, Rope, Shared, UNREADABLE, Verdict,
 };
-use crate::routing::MultiStep;
+use crate::routing::{MultiStep, ReadAhead, WITHIN_SLOT, Window};
 
 /// Bits of a cursor that are the slot.
 const SLOT_BITS: u32 = SLOT_COUNT.trailing_zeros();
@@ -31,6 +31,9 @@ const CROWDED_KEYS_MAX: usize = 1 << 20;
 
 /// Calls that one `SCAN` makes where there are few keys, at most.
 const SCAN_CALLS_MAX: usize = 16;
+
+/// The runs of slots that `KEYS` reads ahead. Each answer may have half a MiB.
+const KEYS_WINDOW: Window = Window::Fixed(32);
 
 /// A group's reply to `SCANSLOTS` or `COUNTSLOTS`.
 struct Page {
@@ -80,8 +83,9 @@ impl Steps<'_> {
     fn scan_from(&mut self, (from, cursor): (u16, i64), words: &[Vec<u8>]) {
         let Some(slot) = self.served_from(from) else { return };
         let cursor = if slot.number() == from { cursor } else { 0 };
+        let part = if cursor == 0 { 0 } else { WITHIN_SLOT };
         let (name, cursor) = (b"SCANSLOTS".to_vec(), cursor.to_string().into_bytes());
-        self.read(Step { slot, part: 0 }, [name, cursor].iter().chain(words));
+        self.read(Step { slot, part }, [name, cursor].iter().chain(words));
     }
 }
 
@@ -102,7 +106,7 @@ pub(super) fn scan(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
 
 pub(super) fn keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let words = [&b"COUNT"[..], b"10000", b"MATCH", args.at(1)].map(<[u8]>::to_vec);
-    let job = Scan { words: words.to_vec(), ..Scan::default() };
+    let job = ReadAhead::new(Scan { words: words.to_vec(), ..Scan::default() }, KEYS_WINDOW);
     gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
         steps.scan_from((0, 0), &words);
     })
@@ -151,7 +155,7 @@ impl MultiStep for Scan {
 }
 
 pub(super) fn size(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let job = Size(0);
+    let job = ReadAhead::new(Size(0), Window::All);
     gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| steps.count_from(0, 0))
 }
 
@@ -175,7 +179,8 @@ impl MultiStep for Size {
 pub(super) fn random(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let start = gateway.cx.random.u16(..SLOT_COUNT);
     let number = gateway.cx.random.u32(..);
-    let job = Random { start, number, has_turned: false, key: None };
+    let job =
+        ReadAhead::new(Random { start, number, has_turned: false, key: None }, Window::Growing);
     gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
         // This node may serve no slot from `start` on.
         let from = steps.served_from(start).map_or(0, Slot::number);
@@ -219,7 +224,9 @@ impl MultiStep for Random {
             _ => {
                 let (page, number) = (Page::read(&reply)?, self.number.to_string());
                 match page.slots()?.first() {
-                    Some(&slot) => steps.read(Step { slot, part: 1 }, ["RANDOMSLOT", &number]),
+                    Some(&slot) => {
+                        steps.read(Step { slot, part: WITHIN_SLOT }, ["RANDOMSLOT", &number]);
+                    }
                     None => self.proceed(page.next, steps),
                 }
             }

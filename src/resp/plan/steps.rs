@@ -15,7 +15,7 @@ use crate::protocol::{Answered, Refusal, Rope, Shared};
 const CROWDED_MAX: usize = 4 << 20;
 
 /// Identifies one call of a multi-step command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Step {
     pub(crate) slot: Slot,
     /// A number that the multi-step command chooses, to tell its calls on one slot apart.
@@ -128,6 +128,14 @@ impl Steps<'_> {
 
     pub(crate) fn last_request(&mut self) -> Option<&mut Request> {
         self.requests.last_mut()
+    }
+
+    /// The first slot that is served to the client behind the map's run of slots that has `slot`.
+    pub(crate) fn next_run(&self, slot: Slot) -> Option<Slot> {
+        let group = self.view.group_of(slot);
+        let next =
+            (slot.number()..).map_while(Slot::new).find(|&it| self.view.group_of(it) != group)?;
+        self.served_from(next.number())
     }
 
     /// The first slot, from number `from` on, that this node serves to the client: for a plain client, any.

@@ -19,6 +19,7 @@ use sunstar_wire::resp::{Reader, Token};
 
 use super::atomic::Atomic;
 use super::commit::Coordination;
+use super::read_ahead::{ReadAhead, Window};
 use super::state::MultiStep;
 use super::survey::Survey;
 use crate::connection::{Connection, Shape};
@@ -35,18 +36,20 @@ pub(super) struct Census<J> {
     /// The command as atomic work, for a repeat. `None` once the repeat has begun, or if a group is too old for one.
     whole: Option<(Plan, Work)>,
     phase: Phase,
-    /// The sum of the stamps before the survey, less the sum of those after it. Zero means that no key came or went.
-    difference: u64,
+    /// The sum of the stamps before the survey. If it is the same afterwards, no key came or went.
+    before: Option<u64>,
     /// The size in bytes of the survey's replies so far.
     bytes: usize,
 }
 
 #[derive(Debug)]
 enum Phase {
-    Before,
+    Before(ReadAhead<Stamps>),
     Surveying,
-    After,
+    After(ReadAhead<Stamps>),
     Repeating(Box<Atomic>),
+    /// A read has failed, and the outcomes of the others do not matter.
+    Failed,
 }
 
 impl<J: MultiStep> Census<J> {
@@ -63,35 +66,21 @@ impl<J: MultiStep> Census<J> {
             survey.send(steps);
             Phase::Surveying
         } else {
-            stamp_from(Slot::default(), steps);
-            Phase::Before
+            Phase::Before(Stamps::begin(steps))
         };
-        Self { shared, survey, whole: Some(repeat), phase, difference: 0, bytes: 0 }
+        Self { shared, survey, whole: Some(repeat), phase, before: None, bytes: 0 }
     }
 
-    fn take_stamp(&mut self, outcome: Answered, steps: &mut Steps<'_>) -> Result<(), Failure> {
-        let (stamp, next) = match outcome.and_then(|it| stamped(&it).ok_or(UNREADABLE)) {
-            Ok(found) => found,
-            // A group of an earlier cluster version takes part in no transaction.
-            Err(error) if error.is_unknown_call() => {
-                self.whole = None;
-                (0, None)
-            }
-            Err(error) => return Err(error),
-        };
-        let is_before = matches!(self.phase, Phase::Before);
-        self.difference =
-            self.difference.wrapping_add(if is_before { stamp } else { stamp.wrapping_neg() });
-        if let Some(next) = next {
-            stamp_from(next, steps);
-        } else if is_before {
-            self.phase = Phase::Surveying;
+    /// Goes on after all slots have been stamped. `sum` is as in [`Stamps`].
+    fn end_stamping(&mut self, sum: Option<u64>, steps: &mut Steps<'_>) {
+        self.whole.take_if(|_| sum.is_none());
+        if matches!(self.phase, Phase::Before(_)) {
+            (self.before, self.phase) = (sum, Phase::Surveying);
             self.survey.send(steps);
-        } else if let Some((plan, work)) = self.whole.take().filter(|_| self.difference != 0) {
+        } else if let Some((plan, work)) = self.whole.take().filter(|_| sum != self.before) {
             let atomic = Atomic::begin(self.shared.clone(), (plan, Shape::Reply), work, steps);
             self.phase = Phase::Repeating(Box::new(atomic));
         }
-        Ok(())
     }
 
     fn take_surveyed(
@@ -105,9 +94,8 @@ impl<J: MultiStep> Census<J> {
         self.survey.take(step, outcome, steps)?;
         // A survey of a single step is atomic anyway.
         let is_final = is_first || self.bytes > REPEATED_MAX || self.whole.is_none();
-        if steps.last_request().is_none() && !is_final {
-            self.phase = Phase::After;
-            stamp_from(Slot::default(), steps);
+        if is_last(steps) && !is_final {
+            self.phase = Phase::After(Stamps::begin(steps));
         }
         Ok(())
     }
@@ -120,11 +108,19 @@ impl<J: MultiStep> MultiStep for Census<J> {
         outcome: Answered,
         steps: &mut Steps<'_>,
     ) -> Result<(), Failure> {
-        match &mut self.phase {
-            Phase::Before | Phase::After => self.take_stamp(outcome, steps),
+        let result = match &mut self.phase {
+            Phase::Before(stamps) | Phase::After(stamps) => {
+                let (result, sum) = (stamps.take(step, outcome, steps), stamps.job.0);
+                if result.is_ok() && is_last(steps) {
+                    self.end_stamping(sum, steps);
+                }
+                result
+            }
             Phase::Surveying => self.take_surveyed(step, outcome, steps),
-            Phase::Repeating(atomic) => atomic.take(step, outcome, steps),
-        }
+            Phase::Repeating(atomic) => return atomic.take(step, outcome, steps),
+            Phase::Failed => Ok(()),
+        };
+        result.inspect_err(|_| self.phase = Phase::Failed)
     }
 
     fn check_invariants(&self) {
@@ -149,6 +145,37 @@ impl<J: MultiStep> MultiStep for Census<J> {
             Some(ExecReply::Error(failure)) if !failure.is_outage() => self.survey.finish(state),
             reply => reply,
         }
+    }
+}
+
+/// Whether the outcome just taken ends its phase. No read may be left, or the next phase would take it for one of its own.
+const fn is_last(steps: &Steps<'_>) -> bool {
+    steps.in_flight == 0 && steps.requests.is_empty()
+}
+
+/// The sum of the stamps so far; `None` if a group is of a cluster version that has no transactions.
+#[derive(Debug)]
+struct Stamps(Option<u64>);
+
+impl Stamps {
+    fn begin(steps: &mut Steps<'_>) -> ReadAhead<Self> {
+        stamp_from(Slot::default(), steps);
+        ReadAhead::new(Self(Some(0)), Window::All)
+    }
+}
+
+impl MultiStep for Stamps {
+    fn take(&mut self, _: Step, outcome: Answered, steps: &mut Steps<'_>) -> Result<(), Failure> {
+        if outcome.as_ref().is_err_and(Failure::is_unknown_call) {
+            self.0 = None;
+            return Ok(());
+        }
+        let (stamp, next) = stamped(&outcome?).ok_or(UNREADABLE)?;
+        self.0 = self.0.map(|sum| sum.wrapping_add(stamp));
+        if let Some(next) = next {
+            stamp_from(next, steps);
+        }
+        Ok(())
     }
 }
 

@@ -5,7 +5,7 @@
 //! | all | `admission` asks the planner; `keyed`, `scripts` and `keyspace` bring it the commands; `multi_step` drives the calls |
 //! | one group | `keyed` and `scripts` without a buffer of their own; `atomic` and `divided` for several slots |
 //! | locked batch | `locked/` |
-//! | validated read | `stamped_read`, `census`, `survey` |
+//! | validated read | `stamped_read`, `census`, `survey`, `read_ahead` |
 //! | commit | `commit/`, begun by `atomic` and `merging`; `resolver` finishes abandoned ones |
 //! | split | `divided` |
 //! | wait | `waiting/` at the gateway; `crate::blocking` in one group |
@@ -23,6 +23,7 @@ mod legacy;
 mod locked;
 mod merging;
 mod multi_step;
+mod read_ahead;
 mod registry;
 mod resolver;
 mod script_places;
@@ -33,6 +34,7 @@ mod survey;
 mod waiting;
 
 pub(crate) use keyspace::keyspace_head;
+pub(crate) use read_ahead::{ReadAhead, WITHIN_SLOT, Window};
 pub(crate) use registry::{READ, WRITE};
 pub(crate) use state::{MultiStep, Router};
 pub(crate) use waiting::{BlockingCommand, end_wait_across, note_watcher};

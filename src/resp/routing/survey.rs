@@ -3,7 +3,8 @@
 //! Each of their steps reads thousands of slots, and under load some of these are always locked. So a step first learns
 //! which locks there are, and is then sent again to wait for those alone.
 
-use sunstar_base::Slot;
+use std::collections::BTreeMap;
+
 use sunstar_base::call::push_argument;
 use sunstar_txn::{Answer, Step as Kind};
 
@@ -12,44 +13,39 @@ use crate::connection::Connection;
 use crate::plan::{ExecReply, Step, Steps};
 use crate::protocol::{Answered, Failure, Rope};
 
-/// Wraps a command that has one read in flight at a time, so that each read waits for earlier locked batches.
+/// Wraps a command that only reads, so that each read waits for earlier locked batches.
 #[derive(Debug)]
 pub(super) struct Survey<J> {
     job: J,
-    /// The call of the step in flight, as the command has made it.
-    call: Rope,
+    /// The calls of the wrapped steps in flight, as the command has made them.
+    calls: BTreeMap<Step, Rope>,
 }
 
 impl<J> Survey<J> {
     /// Takes over the first step that `job` has just asked for.
     pub(super) fn around(job: J, steps: &mut Steps<'_>) -> Self {
-        let mut survey = Self { job, call: Rope::default() };
+        let mut survey = Self { job, calls: BTreeMap::new() };
         survey.wrap(steps);
         survey
     }
 
-    /// A survey that begins at slot 0. Its first step, which `ask` asks for, waits for [`Self::send`].
+    /// A survey whose first step, which `ask` asks for, waits for [`Self::send`].
     pub(super) fn new(job: J, mut steps: Steps<'_>, ask: impl FnOnce(&mut Steps<'_>)) -> Self {
         ask(&mut steps);
-        Self { job, call: steps.requests.pop().expect("all slots are served").call }
+        Self { job, calls: steps.requests.into_iter().map(|it| (it.step, it.call)).collect() }
     }
 
     pub(super) fn send(&self, steps: &mut Steps<'_>) {
-        steps.send(Step { slot: Slot::default(), part: 0 }, self.past(&[]), true);
-    }
-
-    fn wrap(&mut self, steps: &mut Steps<'_>) {
-        if let Some(request) = steps.last_request() {
-            self.call = std::mem::take(&mut request.call);
-            request.call = self.past(&[]);
+        for (&step, call) in &self.calls {
+            steps.send(step, past(call, &[]), true);
         }
     }
 
-    fn past(&self, nonces: &[u8]) -> Rope {
-        let mut call = Rope::from(Kind::Past.head());
-        push_argument(call.end(), nonces);
-        call.append(&self.call);
-        call
+    fn wrap(&mut self, steps: &mut Steps<'_>) {
+        for request in &mut steps.requests {
+            let wrapped = past(&request.call, &[]);
+            self.calls.insert(request.step, std::mem::replace(&mut request.call, wrapped));
+        }
     }
 }
 
@@ -60,11 +56,15 @@ impl<J: MultiStep> MultiStep for Survey<J> {
         outcome: Answered,
         steps: &mut Steps<'_>,
     ) -> Result<(), Failure> {
-        if let Some(Answer::Claims(nonces)) = outcome.as_deref().ok().and_then(Answer::read) {
-            steps.send(step, self.past(nonces), true);
-        } else if outcome.as_ref().is_err_and(Failure::is_unknown_call) && !self.call.is_empty() {
+        if let Some(Answer::Claims(nonces)) = outcome.as_deref().ok().and_then(Answer::read)
+            && let Some(call) = self.calls.get(&step)
+        {
+            steps.send(step, past(call, nonces), true);
+        } else if let Some(call) = self.calls.remove(&step)
+            && outcome.as_ref().is_err_and(Failure::is_unknown_call)
+        {
             // A group of an earlier cluster version has no locked batches.
-            steps.send(step, std::mem::take(&mut self.call), true);
+            steps.send(step, call, true);
         } else {
             self.job.take(step, outcome, steps)?;
             self.wrap(steps);
@@ -72,7 +72,19 @@ impl<J: MultiStep> MultiStep for Survey<J> {
         Ok(())
     }
 
+    fn has_reply(&self) -> bool {
+        self.job.has_reply()
+    }
+
     fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
         self.job.finish(state)
     }
+}
+
+/// Has `call` wait for the locks with these `nonces`, or name the locks if there are no nonces.
+fn past(call: &Rope, nonces: &[u8]) -> Rope {
+    let mut past = Rope::from(Kind::Past.head());
+    push_argument(past.end(), nonces);
+    past.append(call);
+    past
 }

@@ -2,7 +2,7 @@
 
 use sunstar::base::call::call_of;
 use sunstar::base::{AlignedBuf, ClusterVersion, ConnectionId, CoreId, GroupId, NodeId};
-use sunstar::reactor::{CoreMessage, Effects, Input, Recovered};
+use sunstar::reactor::{CoreMessage, Effects, Input, PlacementOperation, Recovered};
 use sunstar::wire::client::OperationKind;
 
 use crate::client::Client;
@@ -49,5 +49,39 @@ fn nothing_is_popped_for_a_client_that_has_left_another_core() {
         let client = door.connect(1);
         assert_eq!(door.say(client, "RPUSH k x"), ":1");
         assert_eq!(door.say(client, "LLEN k"), length);
+    }
+}
+
+/// How many reads of an empty group a command takes as long as, in a cluster of `groups`.
+fn round_trips(groups: u32, command: &str) -> u64 {
+    let mut door = Door::atomic_of(groups, ClusterVersion::NEWEST);
+    let client = door.connect(1);
+    door.say(client, "GET k");
+    door.time(client, command).0.div_ceil(door.time(client, "GET k").0)
+}
+
+#[test]
+fn commands_on_all_keys_read_many_groups_at_once() {
+    for (command, most) in [("DBSIZE", 6), ("KEYS *", 7), ("RANDOMKEY", 9)] {
+        let taken = round_trips(48, command);
+        assert!(taken <= most, "{command}: {taken}");
+    }
+}
+
+#[test]
+fn a_stale_map_makes_no_key_count_twice_or_not_at_all() {
+    let mut door = Door::atomic_of(8, ClusterVersion::NEWEST);
+    let client = door.connect(1);
+    let words: Vec<_> = (0..400).map(|it| it.to_string()).collect();
+    door.say(client, &format!("MSET {}", words.join(" ")));
+    // One run grows over the start of the next, and another is cut in three.
+    for (run, to) in [((4_096, 4_300), 2), ((9_000, 9_200), 1)] {
+        door.cluster
+            .governed(NodeId(1), &PlacementOperation::Move { slots: vec![run], to: GroupId(to) });
+        for _ in 0..10 {
+            assert_eq!(door.say(client, "DBSIZE"), ":200");
+            assert!(door.say(client, "KEYS *").starts_with("*200 "));
+            door.pass(100);
+        }
     }
 }
