@@ -27,6 +27,10 @@ const KEEPALIVE_SECONDS: u32 = 300;
 /// How often the figures of `INFO` are taken, and abandoned transactions are looked for.
 const FIGURES_INTERVAL: Micros = Micros::from_millis(500);
 
+/// How long a view of the same map is kept, for each of its groups. So renewing views takes the same share of a core in a
+/// cluster of any size. Up to 200 groups, this is within one tick.
+const VIEW_KEPT_PER_GROUP: Micros = Micros(50);
+
 pub(super) struct RespListener {
     pub(super) transport: Transport<Token>,
     core: usize,
@@ -34,6 +38,8 @@ pub(super) struct RespListener {
     wants_atomic: bool,
     /// When the node's figures were last added up.
     figures_at: Time,
+    /// When the gateway's view may be renewed, unless the map changes before.
+    view_due: Time,
     /// The reactor has worked since the gateway's view, or this core's figures, were made. Making
     /// either takes time for every group.
     is_view_stale: bool,
@@ -97,6 +103,7 @@ impl RespListener {
             core: core.into(),
             wants_atomic: resp.cross_group == CrossGroup::Atomic,
             figures_at: Time(0),
+            view_due: Time(0),
             is_view_stale: true,
             are_figures_stale: true,
             log_filter: None,
@@ -115,7 +122,10 @@ impl RespListener {
         peering: &Peering<Token>,
     ) {
         let gateway = &mut self.transport.gateway;
-        if std::mem::take(&mut self.is_view_stale) {
+        let map = peering.map();
+        let is_due = now >= self.view_due || map.epoch != gateway.view().map.epoch;
+        if is_due && std::mem::take(&mut self.is_view_stale) {
+            self.view_due = now + Micros(VIEW_KEPT_PER_GROUP.0 * map.groups.len() as u64);
             gateway.see(view(node, reactor, peering, &gateway.view().figures));
         }
         if now.since(self.figures_at) >= FIGURES_INTERVAL {

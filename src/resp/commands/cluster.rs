@@ -8,7 +8,7 @@
 //! Groups without slots do not count. Their leaders are named as replicas of the others, or a client of a cluster whose
 //! slots are in one group would know one node only, and have nobody to ask when that one fails.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT, Slot};
 use sunstar_commands::Id;
@@ -74,25 +74,37 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
             if is_ok { "ok" } else { "fail" },
             u32::from(SLOT_COUNT) - served,
             view.map.nodes.len(),
-            view.map.nodes.iter().filter(|it| !view.slots_of(it.id).is_empty()).count(),
+            view.slots_by_node().len(),
             epoch = view.map.epoch,
         );
         writer.verbatim(&text);
     })
 }
 
+/// The first and last slots of runs, ascending.
+type Runs = Vec<(u16, u16)>;
+
+/// The groups that have slots, from one pass over the map.
+#[derive(Default)]
+struct Shards {
+    runs: BTreeMap<GroupId, Runs>,
+    /// For how many of these groups each node answers, if for any.
+    masters: BTreeMap<NodeId, usize>,
+}
+
 impl View {
-    /// The runs of slots that a node serves, with adjacent ones joined.
-    fn slots_of(&self, node: NodeId) -> Vec<(u16, u16)> {
-        let mut runs: Vec<(u16, u16)> = Vec::new();
+    /// The runs of slots of each node that serves any, with adjacent ones joined.
+    fn slots_by_node(&self) -> BTreeMap<NodeId, Runs> {
+        let mut nodes = BTreeMap::<_, Runs>::new();
         for (first, last, group) in self.map.ranges() {
+            let Some(node) = self.primary(group) else { continue };
+            let runs = nodes.entry(node).or_default();
             match runs.last_mut() {
-                _ if self.primary(group) != Some(node) => {}
                 Some((_, end)) if *end + 1 == first => *end = last,
                 _ => runs.push((first, last)),
             }
         }
-        runs
+        nodes
     }
 
     /// Whether this node knows the address at which each slot is served.
@@ -101,20 +113,26 @@ impl View {
         self.map.ranges().into_iter().all(|(_, _, group)| address(group).is_some())
     }
 
-    /// The groups that have slots.
-    fn shards(&self) -> BTreeSet<GroupId> {
-        self.map.ranges().into_iter().map(|(_, _, group)| group).collect()
+    fn shards(&self) -> Shards {
+        let mut shards = Shards::default();
+        for (first, last, group) in self.map.ranges() {
+            shards.runs.entry(group).or_default().push((first, last));
+        }
+        for node in shards.runs.keys().filter_map(|&group| self.primary(group)) {
+            *shards.masters.entry(node).or_default() += 1;
+        }
+        shards
     }
 
     /// The node that answers for a group, then its members that answer for none of the `shards`; all with a Redis address.
-    fn shown_members(&self, group: GroupId, shards: &BTreeSet<GroupId>) -> Vec<NodeId> {
+    fn shown_members(&self, group: GroupId, shards: &Shards) -> Vec<NodeId> {
         let primary = self.primary(group);
         let info = self.map.group(group);
         let members = self.members(group);
-        let is_master = |node| shards.iter().any(|&one| self.primary(one) == Some(node));
+        let is_master = |node| shards.masters.contains_key(&node);
         // redis-py takes `MOVED` to a replica for a failover, and asks the old master for no keys from then on.
         // So the node that will take this group back is not named, if the master keeps another.
-        let keeps_another = shards.iter().any(|&one| one != group && self.primary(one) == primary);
+        let keeps_another = primary.is_some_and(|node| shards.masters[&node] > 1);
         let heir = info.filter(|_| keeps_another).map(|group| group.preferred_leader);
         let others = members.iter().copied().filter(|&node| !is_master(node) && Some(node) != heir);
         let known = |node: &NodeId| self.address(*node, 0).is_some();
@@ -153,9 +171,8 @@ pub(super) fn shards(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>)
     let listener = state.client.listener.index;
     cluster_reply(gateway, state, |view, writer| {
         let shards = view.shards();
-        writer.list(&shards, |&group, writer| {
-            let own = view.map.ranges().into_iter().filter(|&(_, _, owner)| owner == group);
-            let bounds = own.flat_map(|(first, last, _)| [first, last]);
+        writer.list(&shards.runs, |(&group, runs), writer| {
+            let bounds = runs.iter().copied().flat_map(<[u16; 2]>::from);
             writer.map(2);
             writer.field("slots").list(bounds, |slot, writer| writer.integer(slot.into()));
             writer.field("nodes").list(view.shown_members(group, &shards), |node, writer| {
@@ -181,12 +198,15 @@ fn shard_node(view: &View, group: GroupId, node: NodeId, listener: usize, writer
 pub(super) fn nodes(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let listener = state.client.listener.index;
     cluster_reply(gateway, state, |view, writer| {
-        let lines = view.map.nodes.iter().map(|node| line_of(view, node.id, listener));
+        let mut slots = view.slots_by_node();
+        let lines = view.map.nodes.iter().map(|node| {
+            line_of(view, node.id, slots.remove(&node.id).unwrap_or_default(), listener)
+        });
         writer.verbatim(&lines.collect::<String>());
     })
 }
 
-fn line_of(view: &View, node: NodeId, listener: usize) -> String {
+fn line_of(view: &View, node: NodeId, runs: Runs, listener: usize) -> String {
     let myself = if node == view.node { "myself," } else { "" };
     let (flags, link) =
         if view.is_up(node) { ("master", "connected") } else { ("master,fail?", "disconnected") };
@@ -195,7 +215,7 @@ fn line_of(view: &View, node: NodeId, listener: usize) -> String {
     let run = |(first, last)| {
         if first == last { format!(" {first}") } else { format!(" {first}-{last}") }
     };
-    let slots: String = view.slots_of(node).into_iter().map(run).collect();
+    let slots: String = runs.into_iter().map(run).collect();
     format!("{name} {host}:{port}@0 {myself}{flags} - 0 0 {epoch} {link}{slots}\n")
 }
 

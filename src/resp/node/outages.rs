@@ -40,7 +40,8 @@ impl Outages {
     pub(crate) fn see(&mut self, view: &View) {
         self.silent.retain(|&group| view.map.group(group).is_some());
         let mut reported = VecSet::new();
-        for group in view.map.groups.iter().map(|it| it.id).filter(|&it| view.lacks_quorum(it)) {
+        let groups = if view.has_node_down() { &view.map.groups[..] } else { &[] };
+        for group in groups.iter().map(|it| it.id).filter(|&it| view.lacks_quorum(it)) {
             self.has_grown |= !self.has(group);
             reported.insert(group);
         }

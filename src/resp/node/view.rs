@@ -121,6 +121,10 @@ impl View {
         self.nodes.get(&node).is_some_and(|it| it.is_up)
     }
 
+    pub(crate) fn has_node_down(&self) -> bool {
+        self.nodes.values().any(|node| !node.is_up)
+    }
+
     /// How many of these nodes are known to be down.
     fn count_down<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> usize {
         nodes.into_iter().filter(|it| self.nodes.get(it).is_some_and(|node| !node.is_up)).count()
@@ -189,9 +193,11 @@ impl View {
             2 * self.count_down(members) >= members.len()
                 && !(trusts_leaders && self.leader(group).is_some())
         };
-        self.nodes.values().any(|node| !node.is_up)
-            && self.map.groups.iter().any(|group| is_lost(group.id))
-            && self.map.ranges().into_iter().all(|(_, _, group)| is_lost(group))
+        // Every tick asks this, so the search stops at the first group that is reached.
+        let mut last = None;
+        let begins_run = |&slot: &Slot| last.replace(self.group_of(slot)) != last;
+        self.has_node_down()
+            && Slot::all().filter(begins_run).all(|slot| is_lost(self.group_of(slot)))
     }
 
     /// The host and port of a node's listener at this position, or of its first listener if the node has fewer.
