@@ -75,9 +75,15 @@ const TURNS_MAX: u32 = 4;
 /// After so many pauses, some 60 ms, the map's owner is asked again. Handovers take less.
 const PAUSES_MAX: u32 = 20;
 
-/// The shortest pause between two groups that name each other, and the longest.
+/// The shortest pause between two groups that name each other, and the longest of the first `SHORT_PAUSES`.
 const PAUSE_MIN: Micros = Micros::from_millis(1);
 const PAUSE_MAX: Micros = Micros::from_millis(5);
+
+/// After so many pauses, over a second, a handover is stuck rather than slow.
+const SHORT_PAUSES: u32 = 400;
+
+/// The longest pause after that. It leaves time for a round trip within `CALM`.
+const LASTING_PAUSE_MAX: Micros = Micros::from_millis(50);
 
 impl Detours {
     /// The channel to ask for `slot`, if it is another matter than the map's.
@@ -124,7 +130,10 @@ impl Detours {
         let mut lasts = false;
         if named == asked || back || detour.turns > TURNS_MAX {
             detour.pauses = detour.pauses.saturating_add(1);
-            detour.resume_at = now + pause(detour.pauses, random);
+            // A lock without a queue goes to whoever asks first, so longer pauses would starve its oldest waiters.
+            let pauses =
+                if named == asked { detour.pauses.min(SHORT_PAUSES) } else { detour.pauses };
+            detour.resume_at = now + pause(pauses, random);
             lasts = detour.pauses.is_multiple_of(PAUSES_MAX);
             named = mapped.filter(|_| lasts).unwrap_or(named);
         }
@@ -192,10 +201,12 @@ pub(super) fn take_late(strays: &mut Vec<Stray>, now: Time, late: &mut Vec<Stray
     strays.iter().map(|stray| stray.caller.deadline).min()
 }
 
-/// The pause for the `pauses`th time in a row: its longest grows by a millisecond each time.
+/// The pause for the `pauses`th time in a row: its longest grows by a millisecond each time. It rests at
+/// `PAUSE_MAX` for as long as a handover may take.
 fn pause(pauses: u32, random: &mut fastrand::Rng) -> Micros {
     let longest = PAUSE_MIN.0.saturating_mul(u64::from(pauses) + 1).min(PAUSE_MAX.0);
-    Micros(random.u64(PAUSE_MIN.0..=longest))
+    let lasting = PAUSE_MIN.0 * u64::from(pauses.saturating_sub(SHORT_PAUSES));
+    Micros(random.u64(PAUSE_MIN.0..=(longest + lasting).min(LASTING_PAUSE_MAX.0)))
 }
 
 #[cfg(test)]
@@ -245,10 +256,12 @@ mod tests {
     }
 
     #[test]
-    fn pauses_grow_from_one_millisecond_to_five() {
+    fn pauses_grow_from_one_millisecond_to_five_and_in_a_lasting_circle_to_fifty() {
         let mut random = fastrand::Rng::with_seed(1);
         let mut longest = |pauses| (0..1_000).map(|_| pause(pauses, &mut random).0).max();
-        for (pauses, millis) in [(1, 2), (2, 3), (4, 5), (5, 5), (u32::MAX, 5)] {
+        for (pauses, millis) in
+            [(1, 2), (2, 3), (4, 5), (5, 5), (400, 5), (410, 15), (u32::MAX, 50)]
+        {
             let longest = longest(pauses).expect("of a thousand");
             assert!((millis * 990..=millis * 1_000).contains(&longest), "{pauses}: {longest}");
         }

@@ -20,17 +20,32 @@ pub(super) struct MapFetch {
     failures: u32,
     /// Nobody is asked before this.
     resume_at: Time,
+    /// When the last map came.
+    fetched_at: Time,
+    /// How many maps in a row were wanted in quick succession, without a sign of a newer epoch.
+    repeats: u32,
 }
 
 /// Between two maps, at least: a map just fetched that still routes wrongly means that the
 /// cluster has yet to settle.
 const MAP_PAUSE: Micros = Micros::from_millis(50);
 
+/// The longest pause between two maps. A map lists all groups, and while one group is down, all its clients want maps.
+const MAP_PAUSE_MAX: Micros = Micros::from_millis(500);
+
 impl MapFetch {
     pub(super) fn new(seeds: &[String], random: &mut fastrand::Rng) -> Self {
         // Clients with the same list should not all begin with its first node.
         let next = random.usize(0..seeds.len());
-        Self { seeds: seeds.to_vec(), next, link: None, failures: 0, resume_at: Time(0) }
+        Self {
+            seeds: seeds.to_vec(),
+            next,
+            link: None,
+            failures: 0,
+            resume_at: Time(0),
+            fetched_at: Time(0),
+            repeats: 0,
+        }
     }
 
     pub(super) const fn seed_count(&self) -> usize {
@@ -43,6 +58,13 @@ impl MapFetch {
             shared.close(connection);
         }
         (self.next, self.resume_at, shared.map_stale) = (0, shared.now, true);
+    }
+
+    /// A newer epoch exists, so the pauses begin anew.
+    pub(super) fn note_newer_epoch(&mut self) {
+        if std::mem::take(&mut self.repeats) > 0 && self.failures == 0 {
+            self.resume_at = self.resume_at.min(self.fetched_at + MAP_PAUSE);
+        }
     }
 
     /// Begins to ask, if a map is wanted and nobody is being asked.
@@ -89,8 +111,37 @@ impl MapFetch {
     pub(super) fn done(&mut self, connection: ConnectionId, shared: &mut Shared) {
         self.link = None;
         self.failures = 0;
-        self.resume_at = shared.now + MAP_PAUSE;
+        let is_repeat = shared.now < self.resume_at + MAP_PAUSE_MAX;
+        self.repeats = if is_repeat { self.repeats.saturating_add(1) } else { 1 };
+        self.fetched_at = shared.now;
+        self.resume_at =
+            shared.now + Micros(MAP_PAUSE.0 * u64::from(self.repeats)).min(MAP_PAUSE_MAX);
         shared.map_stale = false;
         shared.close(connection);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::Options;
+
+    #[test]
+    fn maps_are_fetched_ever_more_seldom_unless_there_is_a_newer_one() {
+        for (is_newer, expected) in [(false, 25), (true, 200)] {
+            let mut shared = Shared::new(Options::default());
+            let mut fetch = MapFetch::new(&["seed".to_owned()], &mut shared.random);
+            for millis in 0..10_000 {
+                (shared.now, shared.map_stale) = (Time(millis * 1_000), true);
+                if is_newer {
+                    fetch.note_newer_epoch();
+                }
+                fetch.pump(&mut shared);
+                if let Some(link) = fetch.link {
+                    fetch.done(link, &mut shared);
+                }
+            }
+            assert_eq!(shared.counters.connections, expected);
+        }
     }
 }

@@ -24,6 +24,7 @@ impl Core {
         }
         if self.shared.routing.as_ref().is_none_or(|routing| routing.epoch < view.epoch) {
             self.forget_detours();
+            self.map.note_newer_epoch();
         }
         self.install(view);
         self.shared.strays.append(&mut self.unmapped);

@@ -566,7 +566,10 @@ impl Core {
         self.queue(position);
         self.send_on();
         let known = self.shared.routing.as_ref().map_or(0, |routing| routing.epoch);
-        self.shared.map_stale |= reply.head.epoch > known;
+        if reply.head.epoch > known {
+            self.shared.map_stale = true;
+            self.map.note_newer_epoch();
+        }
         Ok(())
     }
 }

@@ -306,7 +306,9 @@ fn a_refused_command_costs_nothing() {
 
 #[test]
 fn a_lost_reply_does_not_double_the_command() {
-    let mut world = World::new(1, 5, Options::default());
+    // Handshakes and redirects are lost too, so a command may need hundreds of attempts.
+    let options = Options { operation_timeout: Micros::from_secs(300), ..Options::default() };
+    let mut world = World::new(1, 5, options);
     world.submit(0, Command::Append { key: b"k", value: b"a" });
     world.run_until(1);
     world.weather.reply_lost = 60;
