@@ -4,6 +4,7 @@
 
 use sunstar_base::collections::VecSet;
 use sunstar_base::{GroupId, Micros, NodeId, Time};
+use sunstar_placement::META;
 use sunstar_reactor::Input;
 use sunstar_wire::frame::scan_trusted;
 use sunstar_wire::peer::{PeerBody, parse_peer_batch};
@@ -61,7 +62,7 @@ pub(super) struct Intake {
     pub(super) messages: u64,
     /// The bytes of those messages.
     pub(super) bytes: u64,
-    /// The snapshots of which a piece has come, each by its group, its sender and the sender's number for it.
+    /// The snapshots of keys of which a piece has come, each by its group, its sender and the sender's number for it.
     pub(super) snapshots: VecSet<(GroupId, NodeId, u64)>,
     /// The time that the present turn has cost so far.
     pub(super) spent: Micros,
@@ -88,7 +89,9 @@ impl Intake {
         let frame = scan_trusted(bytes).expect("a socket passes on whole frames");
         let batch = parse_peer_batch(&frame).expect("another node has made it");
         for message in batch.messages() {
-            if let PeerBody::SnapshotChunk { transfer, .. } = message.body {
+            if let PeerBody::SnapshotChunk { transfer, .. } = message.body
+                && message.group != META
+            {
                 self.snapshots.insert((message.group, from, transfer));
             }
         }

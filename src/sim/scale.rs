@@ -44,7 +44,7 @@ pub struct PhaseCosts {
     pub messages: u64,
     /// The most sockets that one node had at the end.
     pub sockets: usize,
-    /// The snapshots that all nodes began to receive.
+    /// The snapshots that all nodes began to receive, but for those of the shard master.
     pub snapshots: usize,
     /// The clients' commands that were refused or have no known outcome.
     pub failed: u64,

@@ -3,6 +3,7 @@
 mod large;
 mod lives;
 mod runs;
+mod scale;
 mod spreading;
 mod supervision;
 

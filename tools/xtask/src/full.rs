@@ -17,6 +17,7 @@ pub(crate) const STEPS: &[Step] = &[
     }),
     Step::new("mutations", "More seeded mutations for the slow fuzz targets", mutations),
     Step::new("million", "A history of a million commands is checked", million),
+    Step::new("scale", "What 30 simulated nodes with 960 groups spend, beside 96 groups", scale),
     Step::new("clients", "Client libraries for Redis", clients),
     Step::new("frameworks", "Frameworks under kills, with one group and with three", frameworks),
     Step::new(
@@ -310,4 +311,9 @@ fn debian(context: &Context) -> Result<()> {
 fn server_for_scripts(context: &Context) -> Result<PathBuf> {
     context.shell.set_var("SUNSTAR_TESTBED", builds::tool(context, "sunstar-testbed")?);
     builds::server(context)
+}
+
+fn scale(context: &Context) -> Result<()> {
+    let test = cmd!(context.shell, "cargo test --test sim scale:: -- --nocapture");
+    Ok(test.env("SUNSTAR_SCALE_LARGE", "1").run()?)
 }

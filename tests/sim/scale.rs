@@ -1,0 +1,60 @@
+//! Counts what moves, repairs and restarts cost on links, disks and cores that have a speed.
+
+use sunstar::base::{Micros, NodeId};
+use sunstar::sim::{PhaseCosts, Scale, Shape};
+
+const VALUE_BYTES: usize = 1_000;
+
+/// A cluster spreads its keys, rests, loses a node, gains one and restarts.
+fn life(nodes: u16, cores: u16, keys: u64) -> [(&'static str, PhaseCosts); 5] {
+    let mut scale = Scale::new(1, Shape::of_cloud(nodes, cores), keys, VALUE_BYTES);
+    let shown = |phase, costs| {
+        println!("{nodes} nodes with {cores} cores, {phase}: {costs:?}");
+        (phase, costs)
+    };
+    let phases = [
+        shown("spread", scale.spread()),
+        shown("rest", scale.rest()),
+        shown("lose", scale.lose(NodeId(5))),
+        shown("gain", scale.gain()),
+        shown("restart", scale.restart()),
+    ];
+    scale.judge();
+    phases
+}
+
+#[test]
+fn ten_times_the_groups_cost_a_node_at_most_twelve_times_as_much() {
+    // `cargo xtask scale` sets the variable: 960 groups take minutes and gigabytes.
+    let (few, many, keys) = match std::env::var_os("SUNSTAR_SCALE_LARGE") {
+        Some(_) => ((32, 3), (30, 32), 50_000),
+        None => ((6, 1), (6, 10), 8_000),
+    };
+    let [small, large] = [few, many].map(|(nodes, cores)| life(nodes, cores, keys));
+    for ((phase, small), (_, large)) in small.into_iter().zip(large) {
+        assert!(large.messages <= 12 * small.messages, "{phase}: {small:?}, {large:?}");
+        assert!(large.sockets <= 12 * small.sockets, "{phase}: {small:?}, {large:?}");
+    }
+    for (_, spread) in [small[0], large[0]] {
+        assert_eq!(spread.failed, 0, "{spread:?}");
+        // Each key goes to three replicas, and each slot takes a few messages and entries.
+        assert!(spread.bytes < keys * VALUE_BYTES as u64 * 7 / 2 + 16_384 * 1_100, "{spread:?}");
+        assert!(spread.slowest < Micros::from_millis(250), "{spread:?}");
+    }
+}
+
+#[test]
+fn a_follower_of_a_nearly_full_node_needs_one_snapshot() {
+    let shape = Shape {
+        groups: 1,
+        gathers: false,
+        memory_max: 32 << 20,
+        segment_bytes: 2 << 20,
+        live_segments_max: 2,
+        ..Shape::of_cloud(3, 1)
+    };
+    let mut scale = Scale::new(1, shape, 1_550, 16_000);
+    let costs = scale.catch_up(NodeId(3), 8);
+    assert_eq!((costs.snapshots, costs.failed), (1, 0), "{costs:?}");
+    scale.judge();
+}
