@@ -1,4 +1,5 @@
 use std::fs;
+use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::thread;
@@ -72,7 +73,7 @@ fn segments_are_written_with_dsync_and_no_more() {
     with_disk(|_, mut disk| {
         let segment = SegmentId(1);
         prepared(&mut disk, segment);
-        let descriptor = disk.files[&segment].as_raw_fd();
+        let descriptor = disk.files.get(segment).expect("it is ready").as_raw_fd();
         let told = fs::read_to_string(format!("/proc/self/fdinfo/{descriptor}")).expect("proc(5)");
         let flags = told.lines().find_map(|line| line.strip_prefix("flags:")).expect("proc(5)");
         let flags = i32::from_str_radix(flags.trim(), 8).expect("octal");

@@ -204,7 +204,6 @@ impl Core {
             other_cores: self.peering.nodes().values().map(|it| cores_of(it.smp)).sum(),
             groups: self.peering.map().groups.len() as u64,
             has_relays: self.reactor.cluster_version().rules().relays_hang_ups(),
-            segments: config.memory / config.segment_bytes,
         };
         Budget::new(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX), demand)
     }

@@ -21,7 +21,7 @@ use crate::security::Port;
 const FIXED: u64 = 24;
 const FIXED_PER_CORE: u64 = 8;
 
-/// The files that a node opens for a while, and each of its cores: the segments of a short log, snapshots and directories.
+/// The files that a node opens for a while, and each of its cores: a few log segments, snapshots and directories.
 const FILES: u64 = 8;
 const FILES_PER_CORE: u64 = 12;
 
@@ -44,8 +44,6 @@ pub(super) struct Demand {
     pub(super) groups: u64,
     /// Whether gateways have two connections to each node, rather than one to each core.
     pub(super) has_relays: bool,
-    /// The segments of logs that have grown as large as the node's memory.
-    pub(super) segments: u64,
 }
 
 /// The division of one limit on descriptors.
@@ -64,7 +62,7 @@ pub(super) struct Budget {
 impl Budget {
     /// Divides `limit`. Demands are worst cases, so under a low limit each gets only a part, and clients are still served.
     pub(super) fn new(limit: u64, demand: Demand) -> Self {
-        let Demand { cores, other_nodes, other_cores, groups, has_relays, segments } = demand;
+        let Demand { cores, other_nodes, other_cores, groups, has_relays } = demand;
         let spare = limit.saturating_sub(FIXED + FIXED_PER_CORE * cores);
         // Each core here with each other node, and each core there with this node.
         let ends = cores * other_nodes + other_cores;
@@ -73,7 +71,7 @@ impl Budget {
         let links = JOINERS + 2 * other_nodes + 2 * (cores * other_cores).min(ends + groups);
         let direct = cores * other_cores.min(groups) + other_cores * cores.min(groups);
         let forwards = if has_relays { direct.min(2 * ends) } else { direct };
-        let files = (FILES + FILES_PER_CORE * cores + segments).min(spare / 4);
+        let files = (FILES + FILES_PER_CORE * cores).min(spare / 4);
         let (peers, admin) = (links.min(spare / 16), ADMINISTRATORS.min(spare / 16));
         let shared = spare - files - peers - admin;
         Self {
@@ -158,14 +156,8 @@ impl<S: Copy> Strangers<S> {
 mod tests {
     use super::*;
 
-    const DEMAND: Demand = Demand {
-        cores: 6,
-        other_nodes: 2,
-        other_cores: 12,
-        groups: 18,
-        has_relays: true,
-        segments: 16,
-    };
+    const DEMAND: Demand =
+        Demand { cores: 6, other_nodes: 2, other_cores: 12, groups: 18, has_relays: true };
 
     #[test]
     fn every_use_gets_a_part_of_any_limit_that_a_node_starts_with() {

@@ -84,8 +84,9 @@ impl Movement {
         }
         let is_up = host.core.peers.is_up(leader);
         let to = match (by, self.paths.to(now, group)) {
-            (By::Node(node), _) if host.core.peers.is_up(node) => vec![node],
-            (By::Usual, Some(node)) if host.core.peers.is_up(node) => vec![node],
+            (By::Node(node), _) | (By::Usual, Some(node)) if host.core.peers.is_up(node) => {
+                vec![node]
+            }
             (By::Usual, _) if is_up => vec![leader],
             _ => {
                 let mut all = self.relays(&host.core, group, &[leader], frame.len());

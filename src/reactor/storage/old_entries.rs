@@ -83,7 +83,7 @@ pub(crate) fn log_read(host: &mut Host, now: Time, read: u64, bytes: &[u8]) {
     let found = stretch.decode(bytes);
     match wanted {
         _ if found.is_err() && is_unloaded(host, wanted) => {
-            host.core.retention.failure = found.err()
+            host.core.retention.failure = found.err();
         }
         Wanted::Payloads => loaded(host, found.unwrap_or_default()),
         Wanted::Copies(_) => rewrite_read(&mut host.core, Some((&stretch, found))),

@@ -120,8 +120,8 @@ impl Moves {
         if view.in_flight && (again.is_some() || !view.skips_epochs()) {
             return;
         }
-        let tries = tried.map_or(0, |(.., tries)| tries);
-        self.advanced = Some((present, now + ADVANCES.after(tries), tries.saturating_add(1)));
+        let count = tried.map_or(0, |(.., count)| count);
+        self.advanced = Some((present, now + ADVANCES.after(count), count.saturating_add(1)));
         if !view.skips_epochs() {
             view.begin_next_epoch(map, again.is_some(), effects);
         } else if let Some(order) = view.adoption(map) {
