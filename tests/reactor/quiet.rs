@@ -39,6 +39,16 @@ fn a_cluster_without_work_sends_nothing_and_sleeps() {
 }
 
 #[test]
+fn a_dead_node_keeps_no_core_awake_and_gets_its_groups_back() {
+    let (mut cluster, group) = (settled(63), GroupId(1));
+    let lost = cluster.leader(group).expect("settled");
+    cluster.crash(lost);
+    cluster.run_until(20 * TIMEOUT, |it| it.leader(group).is_some() && it.sleeps());
+    cluster.start(lost);
+    cluster.run_until(50 * TIMEOUT, |it| it.leader(group) == Some(lost));
+}
+
+#[test]
 fn a_killed_leader_is_replaced_well_before_an_election_timeout() {
     let mut cluster = settled(62);
     let group = GroupId(1);

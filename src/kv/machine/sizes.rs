@@ -9,7 +9,7 @@ impl Machine {
     /// Each slot that the group owns, with the bytes of its keys and values.
     pub fn slot_bytes(&self) -> impl Iterator<Item = (Slot, u64)> {
         self.tables_if_here().into_iter().flat_map(|tables| {
-            let owned = Slot::all().filter(|&slot| tables.owns(slot));
+            let owned = tables.ownership().served().iter();
             owned.map(|slot| (slot, tables.slot_sums(slot).0.bytes.by(tables.moment().rules)))
         })
     }

@@ -44,9 +44,9 @@ impl Handovers {
         if now < self.look_at {
             return;
         }
-        let full = host.core.persistence.is_full();
-        let again = |replica: &Replica| replica.is_to_be_looked_at(full);
-        let again = tell_broken_links(host, now) || self.leaving || host.replicas.iter().any(again);
+        let again = tell_broken_links(host, now)
+            || self.leaving
+            || host.replicas.iter().any(|it| it.is_to_be_looked_at(&host.core));
         self.look_at = Time(u64::MAX);
         if again {
             self.review_soon(&host.core, now);
@@ -112,11 +112,21 @@ impl Handovers {
 
 impl Replica {
     /// Whether the replica needs another review: requests wait for a leader, or it leads although
-    /// another node is preferred or the disk here is `full`.
-    pub(crate) fn is_to_be_looked_at(&self, full: bool) -> bool {
-        let config = self.raft.config();
-        let preferred = config.preferred_leader == Some(config.node);
-        self.awaits_leader() || (self.is_leader() && (full || !preferred))
+    /// a better leader is up or the disk here is full.
+    pub(crate) fn is_to_be_looked_at(&self, core: &Core) -> bool {
+        self.awaits_leader()
+            || self.is_leader() && (core.persistence.is_full() || self.may_give_back(core))
+    }
+
+    /// Whether a node is up to which `give_back` may come to hand over. A node that comes up brings a review, so one
+    /// that stays down keeps no core awake.
+    fn may_give_back(&self, core: &Core) -> bool {
+        let (own, preferred) = (core.config.node, self.raft.config().preferred_leader);
+        let is_better = |&node: &NodeId| self.is_in_zone(core, node) && core.peers.is_up(node);
+        preferred != Some(own)
+            && (preferred.is_none_or(|node| core.peers.is_up(node))
+                || !self.is_in_zone(core, own)
+                    && self.raft.configuration().voters.iter().any(is_better))
     }
 
     /// Hands the leadership to the voter that is up and lacks least, if there is one.

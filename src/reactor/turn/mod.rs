@@ -123,7 +123,12 @@ impl Reactor {
                 broker.take_from_gateway(nodes, now, message);
             }
             Input::HoldVersion { newest } => hold_version(&mut self.host, newest),
-            Input::LeaderZone { nodes } => nodes.clone_into(&mut self.host.core.peers.leader_zone),
+            Input::LeaderZone { nodes } => {
+                if *nodes != *self.host.core.peers.leader_zone {
+                    nodes.clone_into(&mut self.host.core.peers.leader_zone);
+                    self.handovers.review_soon(&self.host.core, now);
+                }
+            }
             Input::GatherAtFirstStart => self.placement.gather_at_first_start(),
             Input::SuperviseAtFirstStart { balances } => {
                 self.placement.expect_supervision(balances);
@@ -328,7 +333,7 @@ impl Reactor {
     fn perform(&mut self, now: Time) {
         // Replicas are served in the order of touching, which the inputs determine.
         let mut touched = std::mem::take(&mut self.host.touched);
-        let (mut looks, full) = (false, self.host.core.persistence.is_full());
+        let mut looks = false;
         // Under a lease a read needs no round.
         let reads_wait =
             self.host.core.beat.due().is_some() && self.host.core.config.lease.is_none();
@@ -342,7 +347,7 @@ impl Reactor {
             if reads_wait && replica.requests.reads.wants_round().is_some() {
                 self.host.core.beat.add_reader(i);
             }
-            looks |= replica.is_to_be_looked_at(full);
+            looks |= replica.is_to_be_looked_at(&self.host.core);
             if replica.raft.deadline() < replica.timer {
                 self.host.timers.remove(replica.timer, i);
                 self.host.rearm(i);
