@@ -79,7 +79,9 @@ pub(crate) fn free_segments(host: &mut Host, now: Time, effects: &mut Effects) {
 fn go_on_making(host: &mut Host, now: Time, effects: &mut Effects) {
     let core = &mut host.core;
     // A slow snapshot keeps its log and the values that are overwritten for longer. Writes wait if either runs out of room.
-    let is_urgent = core.snapshots.piece_due && (segments_afforded(core) == 0 || core.is_hurried());
+    // A state that has shrunk waits for this one, which may be of the very keys that were deleted.
+    let is_urgent = core.snapshots.piece_due
+        && (segments_afforded(core) == 0 || core.is_hurried() || !core.memory.shrunk.is_empty());
     let (_, logged, _) = core.persistence.totals();
     if !core.snapshots.rests(now, logged, is_urgent) {
         core.snapshots.write_due_piece(effects);
