@@ -102,6 +102,8 @@ pub struct Peering<S> {
     /// On core 0: one for each of `nodes` that is watched.
     detectors: VecMap<NodeId, Detector<S>>,
     dormancy: Dormancy,
+    /// When unused links are closed next.
+    sweep_at: Time,
     /// Used on core 0.
     digests: Digests,
     /// Used on core 0.
@@ -163,6 +165,7 @@ impl<S: Copy + Ord> Peering<S> {
             links: VecMap::new(),
             detectors: VecMap::new(),
             dormancy: Dormancy::default(),
+            sweep_at: now,
             digests: Digests::default(),
             registry: Registry::new(incarnations),
             has_rival: false,
@@ -188,6 +191,7 @@ impl<S: Copy + Ord> Peering<S> {
         }
         self.watch_nodes(now);
         self.release_idle(now);
+        self.sweep_links(now);
     }
 
     /// Core 0 has accepted a connection at the peer port.

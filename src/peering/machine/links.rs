@@ -3,22 +3,29 @@
 //! Raft tolerates loss, so a link that is down drops what it is given, and reports that once it is up again. No link
 //! is tried while its node is down.
 
-use sunstar_base::{NodeId, PeerCore, Time};
+use sunstar_base::collections::VecSet;
+use sunstar_base::{Micros, NodeId, PeerCore, Time};
 use sunstar_wire::frame::Frame;
 use sunstar_wire::handshake::PeerHelloReply;
 
 use super::{Peering, Role};
 use crate::call::Call;
+use crate::detector::silence_max;
 use crate::output::{Dial, Ending, Output};
 
 /// Bytes that may wait for a link's handshake, unless they are one batch.
 pub(super) const QUEUED_MAX: usize = 1 << 20;
+
+/// Unused links are looked for at this many times the detector's timeout.
+const SWEEP_TIMEOUTS: u64 = 15;
 
 #[derive(Debug)]
 pub(super) struct Link<S> {
     pub(super) call: Call<S>,
     /// Frames that wait for the handshake.
     queue: Vec<u8>,
+    /// Whether anything was sent since the last sweep.
+    is_used: bool,
 }
 
 impl<S: Copy + Ord> Peering<S> {
@@ -26,10 +33,12 @@ impl<S: Copy + Ord> Peering<S> {
     pub fn route(&mut self, now: Time, to: PeerCore, bytes: Vec<u8>) -> Option<(S, Vec<u8>)> {
         self.nodes.get(&to.node).filter(|peer| peer.up)?;
         self.note_use(now, to.node);
-        let link = self
-            .links
-            .entry(to)
-            .or_insert_with(|| Link { call: Call::default(), queue: Vec::new() });
+        let link = self.links.entry(to).or_insert_with(|| Link {
+            call: Call::default(),
+            queue: Vec::new(),
+            is_used: true,
+        });
+        link.is_used = true;
         if let Some(socket) = link.call.up() {
             return Some((socket, bytes));
         }
@@ -86,6 +95,23 @@ impl<S: Copy + Ord> Peering<S> {
             link.call.ended(now);
             link.queue = Vec::new();
         }
+    }
+
+    /// Closes the unused links to cores of another number. A move of slots opens such links, and over many moves each core
+    /// would come to have one with every core of the cluster.
+    pub(super) fn sweep_links(&mut self, now: Time) {
+        if now < self.sweep_at {
+            return;
+        }
+        self.sweep_at =
+            now + Micros(SWEEP_TIMEOUTS * silence_max(self.settings.election_timeout).0);
+        let own = self.settings.core;
+        let unused =
+            self.links.take_if(|peer, link| !std::mem::take(&mut link.is_used) && peer.core != own);
+        let unused: VecSet<PeerCore> = unused.into_iter().map(|(peer, _)| peer).collect();
+        let is_unused =
+            |role: Role| matches!(role.dial(), Some(Dial::Link(peer)) if unused.contains(&peer));
+        self.close_all(now, is_unused, || Ending::Idle);
     }
 
     /// Closes the links to a node that is down. They are tried without a pause when it is back.

@@ -119,6 +119,23 @@ fn a_bounded_queue_waits_for_a_new_link() {
 }
 
 #[test]
+fn an_unused_link_to_a_core_of_another_number_is_closed_and_opens_again() {
+    let (mut pair, other) = (Pair::met(), PeerCore { core: CoreId(1), ..N2 });
+    pair.nodes[1].settings.smp = 2;
+    for round in 0..8 {
+        assert_eq!(pair.nodes[0].route(pair.now, other, vec![0]).is_some(), round > 0);
+        pair.run(10_000);
+    }
+    assert!(pair.run(60_000).is_empty());
+    assert_eq!((pair.nodes[0].links(), pair.nodes[1].roles.len()), (0, 2));
+    pair.nodes[0].route(pair.now, other, vec![0]);
+    assert_eq!((pair.run(10).len(), pair.carried), (1, 2));
+    pair.nodes[0].route(pair.now, N2, vec![0]);
+    pair.run(60_000);
+    assert!(pair.nodes[0].route(pair.now, N2, vec![0]).is_some(), "that to its counterpart stays");
+}
+
+#[test]
 fn a_silent_node_is_down_until_it_answers_and_leaves_no_sockets_behind() {
     let mut pair = Pair::met();
     pair.is_cut = true;
