@@ -28,7 +28,7 @@ fn ten_times_the_groups_cost_a_node_at_most_twelve_times_as_much() {
     // `cargo xtask scale` sets the variable: 960 groups take minutes and gigabytes.
     let (few, many, keys) = match std::env::var_os("SUNSTAR_SCALE_LARGE") {
         Some(_) => ((32, 3), (30, 32), 50_000),
-        None => ((6, 1), (6, 10), 8_000),
+        None => ((5, 2), (5, 20), 8_000),
     };
     let [small, large] = [few, many].map(|(nodes, cores)| life(nodes, cores, keys));
     for ((phase, small), (_, large)) in small.into_iter().zip(large) {
