@@ -28,7 +28,10 @@ fn next_needed(host: &Host, (group, node): (GroupId, NodeId), next: Index) -> Op
     let has_caught_up = matched >= next && matched.next() >= raft.first_index();
     let next = next.max(matched);
     let is_wanted = core.retention.has_disk_room && core.peers.is_up(node) && !has_caught_up;
-    (is_wanted && !is_snapshot_cheaper(host, group, next)).then_some(next)
+    // A follower may be stuck in an idle group or a further lane, while other groups fill the log.
+    let span = core.persistence.log().span_from(group, next).unwrap_or(0);
+    let is_excessive = prefers_snapshot(span, core.node_state(), core.config.entries_memory_max);
+    (is_wanted && !is_excessive && !is_snapshot_cheaper(host, group, next)).then_some(next)
 }
 
 /// Whether a follower had better be sent a snapshot than the entries from `from` on.
