@@ -12,7 +12,7 @@ use super::split::{Split, may_shift};
 use super::words::{mebibytes, named};
 use crate::{Action, GROUPS_MAX, GroupInfo, ShardMap};
 
-/// The bound for keys that have spread, unless a node names one. A core loads that much in about half a minute.
+/// The bound for keys that have spread, unless a node names one. A core loads that much in about a minute.
 const DEFAULT_BYTES_MAX: u64 = 8 << 30;
 
 /// The next step in splitting the largest group that exceeds the bound and can be split.

@@ -32,8 +32,8 @@ const DELETION_TIMEOUT: Micros = Micros::from_secs(7);
 
 /// The bytes of state that a core restores in a second, with their log (`docs/sizing.md`), and the shortest restart that
 /// is worth telling of.
-const LOADED_BYTES_PER_S: u64 = 256 << 20;
-const RESTART_TOLD_S: u64 = 10;
+const LOADED_BYTES_PER_S: u64 = 128 << 20;
+const RESTART_TOLD_S: u64 = 20;
 
 /// What the shard master's leader remembers of the nodes. A new leader starts afresh.
 #[derive(Debug, Default)]

@@ -35,7 +35,7 @@ fn keys_stay_together_unless_a_node_names_a_bound() {
     let mut world = large(3, 60);
     assert_eq!((world.settle().len(), world.sizes().len()), (0, 1));
     let told = world.supervisor.answer(NodeId(1), NodeId(1)).spreading.unwrap();
-    assert!(told.contains("a restart takes roughly 4 min"), "{told}");
+    assert!(told.contains("a restart takes roughly 8 min"), "{told}");
     bound(&mut world, 20 << 30);
     assert_eq!(world.settle().len(), 1);
     assert!(world.sizes().values().all(|bytes| (10 << 30..=20 << 30).contains(bytes)));
