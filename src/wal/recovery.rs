@@ -190,7 +190,7 @@ impl Recovery {
         recovery
     }
 
-    /// The same recovery, keeping only a part of the payloads.
+    /// Has the recovery keep only the payloads that `abridgement` allows.
     #[must_use]
     pub fn abridged(self, abridgement: Abridgement) -> Self {
         Self { abridgement, ..self }

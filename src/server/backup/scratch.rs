@@ -24,7 +24,7 @@ pub(super) struct Scratch {
     /// What all pieces so far take in a spool. Once that exceeds the bound, no more are spooled.
     bytes: u64,
     index: SlotIndex,
-    /// Of each part so far, to notice one that changes after it was checked.
+    /// The checksum of each part so far, to notice a part that changes after it was checked.
     checksums: Vec<u32>,
     /// How many parts lead to the cut.
     committed: usize,
