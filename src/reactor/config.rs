@@ -59,6 +59,11 @@ impl ReactorConfig {
         WallTime(now.0.saturating_add(self.wall_offset))
     }
 
+    /// The bytes that the core's log may have however small its state is.
+    pub(crate) const fn short_log_bytes(&self) -> u64 {
+        self.segment_bytes.saturating_mul(self.live_segments_max as u64)
+    }
+
     /// The settings of the core's log.
     pub fn log_config(&self) -> wal::LogConfig {
         wal::LogConfig {

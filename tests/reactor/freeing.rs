@@ -100,10 +100,10 @@ fn a_log_grows_as_large_as_its_state_while_the_volume_has_room() {
 }
 
 #[test]
-fn a_snapshot_leaves_the_disk_to_the_log_unless_room_is_scarce() {
+fn a_snapshot_leaves_the_disk_to_the_log_unless_room_is_scarce_or_the_keys_are_gone() {
     const STATE_BYTES: u64 = 400 * 32_000;
     // Overwrites the state until a snapshot begins, and returns how many milliseconds that then takes beside a quiet log.
-    let milliseconds = |is_scarce: bool| {
+    let milliseconds = |is_scarce: bool, deletes: usize| {
         let mut cluster = Cluster::new(1, 1, SEGMENT_BYTES, 1);
         cluster.run_until(2_000, |cluster| cluster.leader(BUSY).is_some());
         let (id, mut client) = (cluster.ids()[0], Client::open(&mut cluster, 1, BUSY));
@@ -120,11 +120,19 @@ fn a_snapshot_leaves_the_disk_to_the_log_unless_room_is_scarce() {
         }
         note(&mut cluster, if is_scarce { 0 } else { u64::MAX });
         let (before, began) = (cluster.status(id).snapshots, cluster.now);
+        for at in 0..deletes {
+            client.sequence += 1;
+            let key = key_of(&cluster, BUSY, &format!("k{at}-"));
+            let frame = client.frame(OperationKind::Delete, &key, &[]);
+            client.send(&mut cluster, id, &frame);
+        }
         cluster.run_until(2_000, |cluster| cluster.status(id).snapshots > before);
         cluster.now.since(began).0 / 1_000
     };
-    let (paced, hurried) = (milliseconds(false), milliseconds(true));
+    let (paced, hurried) = (milliseconds(false, 0), milliseconds(true, 0));
     assert!(paced.abs_diff(STATE_BYTES / 32_000) < 40 && hurried < paced / 3, "{paced}, {hurried}");
+    let emptied = milliseconds(false, 300);
+    assert!(emptied < paced / 3, "{paced}, {emptied}");
 }
 
 /// The simulator's states fit into one piece of a snapshot, so its faults never meet one that waits for its pace.
@@ -208,4 +216,36 @@ fn a_nearly_full_node_writes_few_snapshots_and_gives_its_disk_back_once_it_is_em
     cluster.restart_all();
     cluster.run_until(5_000, Cluster::is_settled_and_up);
     assert_eq!(cluster.brief(id)[0].keys, 0);
+}
+
+#[test]
+fn a_follower_that_is_stuck_in_an_idle_group_keeps_a_bounded_log() {
+    let mut cluster = Cluster::new(3, 3, SEGMENT_BYTES, 1);
+    cluster.entries_memory_max = SEGMENT_BYTES as u64;
+    cluster.restart_all();
+    cluster
+        .run_until(5_000, |it| it.leader(BUSY).and(it.leader(RARE)).is_some() && it.is_settled());
+    let leader = cluster.leader(RARE).expect("it has one");
+    let leads = |id| [Some(leader), cluster.leader(BUSY)].contains(&Some(id));
+    let stuck = cluster.ids().into_iter().find(|&id| !leads(id)).expect("one of three");
+    // Writes a group's one key for so many segments. Returns the most segments that the leader had.
+    let write = |cluster: &mut Cluster, group: GroupId, segments: usize| {
+        let (mut client, key) =
+            (Client::open(cluster, group.0.into(), group), key_of(cluster, group, "k"));
+        let lengths = (0..8 * segments).map(|_| {
+            cluster.nodes.get_mut(&leader).expect("it runs").reactor.note_free_space(u64::MAX);
+            client.write(cluster, OperationKind::Put, &key, &vec![7; SEGMENT_BYTES / 8]);
+            cluster.status(leader).log_segments
+        });
+        lengths.max().expect("it has written")
+    };
+    cluster.crash(stuck);
+    let usual = write(&mut cluster, RARE, 10);
+    cluster.start(stuck);
+    cluster.held.insert(stuck);
+    let most = write(&mut cluster, BUSY, 40);
+    assert!(most <= usual + 4, "{most} segments, and {usual} without that follower");
+    cluster.held.clear();
+    cluster.run_until(20_000, Cluster::is_settled_and_up);
+    cluster.assert_replicas_agree();
 }

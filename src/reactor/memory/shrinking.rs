@@ -28,9 +28,7 @@ impl Replica {
 
     fn has_shrunk(&self, core: &Core) -> bool {
         let each = core.config.memory_max / SHRUNK_PART / core.memory.node_replicas();
-        let short_log =
-            core.config.segment_bytes.saturating_mul(core.config.live_segments_max as u64);
-        let each = each.min(short_log);
+        let each = each.min(core.config.short_log_bytes());
         self.room.peak.saturating_sub(self.counted.state) > each.max(self.counted.state / 2)
     }
 }

@@ -15,9 +15,8 @@ use crate::state::snapshots::pace::BYTES_PER_LOGGED;
 pub(crate) fn note_free_space(host: &mut Host, free_bytes: u64) {
     let core = &mut host.core;
     // All cores may begin a snapshot at once, and their logs go on meanwhile.
-    let segments = u64::from(core.config.smp).saturating_mul(core.config.live_segments_max as u64);
-    let needed = with_growth(core.node_state())
-        .saturating_add(segments.saturating_mul(core.config.segment_bytes));
+    let logs = core.config.short_log_bytes().saturating_mul(core.config.smp.into());
+    let needed = with_growth(core.node_state()).saturating_add(logs);
     core.retention.has_disk_room = free_bytes > needed;
     review_laggards(host);
     let files_max = with_growth(segments_max(&host.core));
@@ -29,7 +28,7 @@ pub(crate) fn note_free_space(host: &mut Host, free_bytes: u64) {
 pub(super) fn is_too_long(core: &Core) -> bool {
     let log = core.persistence.log();
     let segments = log.live_segments() - log.kept_segments();
-    segments > core.config.live_segments_max && segments as u64 > segments_max(core)
+    segments as u64 > segments_max(core)
 }
 
 /// The segments that the size of the state and the free space allow the log.

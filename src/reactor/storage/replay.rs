@@ -18,9 +18,7 @@ const LOOKS: u64 = 16;
 
 /// Begins the snapshot that shortens a long replay most, if there is one.
 pub(super) fn cover_costly(host: &mut Host, effects: &mut Effects) {
-    let config = &host.core.config;
-    let log_bytes = config.segment_bytes.saturating_mul(config.live_segments_max as u64);
-    let work_max = log_bytes.saturating_mul(WORK_PER_LOG_BYTE);
+    let work_max = host.core.config.short_log_bytes().saturating_mul(WORK_PER_LOG_BYTE);
     if host.core.retention.recent_work < work_max / LOOKS {
         return;
     }
