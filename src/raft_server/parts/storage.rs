@@ -34,6 +34,14 @@ pub trait Storage: 'static {
         records: Vec<(GroupId, Record)>,
     ) -> impl Future<Output = Result<(), StorageError>>;
 
+    /// Whether the log is down to its reserve of space. The host asks in every turn, so answer from memory.
+    ///
+    /// Meanwhile the host stores no further commands. The reserve must take the write in flight, the next one, and the small
+    /// records of elections and snapshots. A write that finds no room even there should wait for room, and not fail.
+    fn is_full(&self) -> bool {
+        false
+    }
+
     /// Begins a snapshot that is to replace the group's present one. A group has one writer at a time.
     fn create_snapshot(
         &self,

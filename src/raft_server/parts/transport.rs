@@ -19,6 +19,17 @@ pub trait Transport: 'static {
     /// Returns what has arrived next, or wakes the task once something has.
     fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<Arrival>;
 
+    /// Checks the form of an address before a group lists it. It must not block, so it resolves no name.
+    ///
+    /// # Errors
+    /// What the address must look like, if this transport can never reach it.
+    fn check_address(_address: &Address) -> Result<(), String>
+    where
+        Self: Sized,
+    {
+        Ok(())
+    }
+
     /// Sends what is queued, if that is quick, and frees the address. The host calls it last.
     fn close(self) -> impl Future<Output = ()>
     where
