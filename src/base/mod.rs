@@ -2,6 +2,8 @@
 //!
 //! Nothing here knows of Raft, logs, sockets or clocks.
 
+#[cfg_attr(not(clippy), doc(hidden))]
+pub mod backoff;
 pub mod bytes;
 pub mod call;
 mod change;

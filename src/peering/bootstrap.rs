@@ -24,6 +24,7 @@
 
 mod home;
 
+use sunstar_base::backoff::Backoff;
 use sunstar_base::collections::VecMap;
 use sunstar_base::limits::NODES_MAX;
 use sunstar_base::{ClusterId, Micros, NodeId, Time};
@@ -37,8 +38,8 @@ use crate::first_lanes::FirstLanes;
 use crate::identity::Founders;
 use crate::planted::{PlantedBug, is_planted};
 
-/// The pause after an inquiry that has decided nothing.
-const INQUIRY_PAUSE: Micros = Micros::from_millis(200);
+/// The pauses after an inquiry that has decided nothing.
+const INQUIRIES: Backoff = Backoff { first: Micros::from_millis(200), longest: PAUSE_MAX };
 /// The most that one tick counts as listening. A node that stood still for longer has heard nobody meanwhile.
 const TICK_MAX: Micros = Micros::from_millis(100);
 
@@ -119,6 +120,8 @@ pub struct Bootstrap {
     /// How long former peers are still given to call.
     listens_for: Micros,
     ticked_at: Time,
+    /// The last tick that counted as listening. Inquiries back off only after it, so a founder decides by fresh answers.
+    listened_at: Time,
 }
 
 #[derive(Debug)]
@@ -180,12 +183,16 @@ impl Bootstrap {
             removed_by: None,
             listens_for,
             ticked_at: now,
+            listened_at: now,
         }
     }
 
     /// Time has passed. Returns the inquiries to send, each with its address; [`answered`](Self::answered) must follow.
     pub fn tick(&mut self, now: Time) -> Vec<(String, PeerHello)> {
         let listened = now.since(std::mem::replace(&mut self.ticked_at, now)).min(TICK_MAX);
+        if self.listens_for.0 > 0 {
+            self.listened_at = now;
+        }
         self.listens_for = Micros(self.listens_for.0.saturating_sub(listened.0));
         let mut inquiries = Vec::new();
         for contact in &mut self.contacts {
@@ -217,8 +224,9 @@ impl Bootstrap {
         if let Answer::Removed(cluster) = answer {
             self.removed_by = Some((node, cluster));
         }
+        let pause = INQUIRIES.after_failing(now.since(self.listened_at));
         let contact = &mut self.contacts[at];
-        (contact.due, contact.answer) = (Some(now + INQUIRY_PAUSE), Some(answer));
+        (contact.due, contact.answer) = (Some(now + pause), Some(answer));
     }
 
     /// A node has called. It gets no answer, and calls again.

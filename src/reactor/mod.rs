@@ -45,7 +45,6 @@
 
 mod admin;
 mod agreement;
-mod backoff;
 mod backups;
 mod clients;
 mod config;

@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use flume::{Receiver, Sender};
+use sunstar_base::backoff::Backoff;
 use sunstar_base::{NodeId, Time};
 use sunstar_placement::{
     Archive, Archivist, BackupWork, Catalogue, CatalogueChange, Chores, Setback,
@@ -20,9 +21,9 @@ const LOG_TARGET: &str = "sunstar_io::admin::archiving";
 /// How long one answer of core 0 or the shard master may take.
 const ANSWER_TIME: Duration = Duration::from_secs(4);
 /// How many times the shard master is asked before a chore fails.
-const ATTEMPTS: usize = 10;
-/// The pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(500);
+const ATTEMPTS: u32 = 10;
+/// The pauses between the attempts.
+const PAUSES: Backoff = Backoff::from_millis(125, 1_000);
 
 /// The sampler's handle of the thread for backups. Dropping it ends the thread.
 pub struct Archiving {
@@ -118,7 +119,7 @@ impl Worker {
     )]
     fn ask(&self, change: Option<&CatalogueChange>) -> Result<Option<PlacementView>, String> {
         let mut cause = "no answer".to_owned();
-        for _ in 0..ATTEMPTS {
+        for attempt in 0..ATTEMPTS {
             let operation = PlacementOperation::Backups { change: change.cloned() };
             let asked = post(&self.inbox, |asker| Query::Master {
                 operation,
@@ -133,7 +134,7 @@ impl Worker {
                 Ok(AdminOutcome::Placement(Err(it))) => cause = it.message,
                 _ => {}
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(PAUSES.after(attempt).into());
         }
         Err(format!("the shard master's list of backups is out of reach: {cause}"))
     }

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use sunstar_base::backoff::Backoff;
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
 use sunstar_placement::{FIRST_EPOCH, META, Master, Planner, Seat, ShardMap, Supervisor};
 
 use super::inventories::Reconciler;
 use crate::admin::Asker;
-use crate::backoff::Backoff;
 use crate::host::Host;
 use crate::messages::master::{GroupProgress, PlacementOperation};
 use crate::peers::Peers;

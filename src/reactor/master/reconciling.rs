@@ -24,6 +24,7 @@
 //! # Deliberately absent
 //! No group is given up for being silent: it may hold the newest copy of any slot. Only the operator can abandon one.
 
+use sunstar_base::backoff::Backoff;
 use sunstar_base::{AlignedBuf, GroupId, Index, NodeId, Time, WallTime};
 use sunstar_placement::{Losses, META, Master, Reconciliation, ShardMap};
 use sunstar_wire::movement::{Message, Order, Return};
@@ -31,7 +32,6 @@ use sunstar_wire::movement::{Message, Order, Return};
 use super::Placement;
 use super::inventories::{LINE_INTERVAL, Outcome, Reconciler, Stage, runs_of};
 use super::torn::Torn;
-use crate::backoff::Backoff;
 use crate::convert::map::encode_map;
 use crate::core::Core;
 use crate::host::Host;

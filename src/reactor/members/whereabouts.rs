@@ -1,6 +1,7 @@
 //! Keeps the `directory` of every core current: announces where the groups here are, and asks for others.
 
-use sunstar_base::{GroupId, NodeId, Time};
+use sunstar_base::backoff::Backoff;
+use sunstar_base::{GroupId, Micros, NodeId, Time};
 use sunstar_placement::{META, ShardMap};
 use sunstar_raft::RoleKind;
 
@@ -11,6 +12,9 @@ use crate::host::Host;
 use crate::messages::whereabouts::Whereabouts;
 use crate::movement::Movement;
 use crate::replica::Replica;
+
+/// The longest pause between two inquiries for a leader, in election timeouts.
+const INQUIRY_TIMEOUTS_MAX: u64 = 8;
 
 impl Reviews {
     /// Announces the members and the leader of a replica's group, if they have changed.
@@ -112,7 +116,13 @@ pub(crate) fn ask_whereabouts(host: &mut Host, now: Time, i: usize) {
     let (replica, timeout) = (&mut host.replicas[i], host.core.config.election_timeout);
     let doubts = replica.raft.leader().is_none() && replica.raft.doubt().is_some();
     let seeks = doubts || replica.raft.role() == RoleKind::PreCandidate;
-    if !seeks || !replica.is_here() || now < replica.membership.asked_at + timeout {
+    if !seeks || !replica.is_here() {
+        replica.membership.seeks_since.take_if(|_| replica.raft.leader().is_some());
+        return;
+    }
+    let sought = now.since(*replica.membership.seeks_since.get_or_insert(now));
+    let pauses = Backoff { first: timeout, longest: Micros(INQUIRY_TIMEOUTS_MAX * timeout.0) };
+    if now < replica.membership.asked_at + pauses.after_failing(sought) {
         return;
     }
     replica.membership.asked_at = now;

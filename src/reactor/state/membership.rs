@@ -14,6 +14,8 @@ pub(crate) struct Membership {
     pub told: (Index, Term, Term),
     /// When all nodes were last asked where the group is.
     pub asked_at: Time,
+    /// Since when the replica has been looking for a leader.
+    pub seeks_since: Option<Time>,
     /// The epoch since which the map names the group's present members.
     pub epoch: u64,
     /// The members that the map names, ascending; empty if it no longer lists the group.

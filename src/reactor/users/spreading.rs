@@ -2,6 +2,7 @@
 
 use std::cell::LazyCell;
 
+use sunstar_base::backoff::Backoff;
 use sunstar_base::settings::ClusterSettings;
 use sunstar_base::{CoreId, NodeId, Term, Time, UserTable};
 use sunstar_placement::{GroupInfo, META};
@@ -11,7 +12,6 @@ use sunstar_wire::pubsub::Notifications;
 
 use super::state::{Progress, Users};
 use crate::admin::Administration;
-use crate::backoff::Backoff;
 use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend, Effects};
 use crate::host::Host;

@@ -10,6 +10,7 @@
 //! most once; in doubt it is lost, and the log says so.
 
 use sunstar_base::Micros;
+use sunstar_base::backoff::Backoff;
 use sunstar_base::call::call_of;
 
 use super::state::{Blocking, Next, Return, ReturnStep};
@@ -20,8 +21,8 @@ use crate::protocol::Rope;
 /// How long the gateway waits for the outcome of a wait's step, and tries to push popped elements back.
 pub(crate) const RETURN_TIMEOUT: Micros = Micros::from_secs(600);
 
-/// The pause after a step that was rejected.
-const REST: Micros = Micros::from_millis(500);
+/// The pauses after a step that was rejected.
+const RESTS: Backoff = Backoff::from_millis(500, 4_000);
 
 impl Blocking {
     /// Ends a wait that has no step in flight, and puts back what was popped for it.
@@ -44,7 +45,8 @@ impl Blocking {
         match it.advance(progress) {
             Next::Step => self.submit_return(cx, it),
             Next::Rest if cx.now.since(it.since) < RETURN_TIMEOUT => {
-                self.resting.push_back((cx.now + REST, it));
+                let due = cx.now + RESTS.after_failing(cx.now.since(it.since));
+                self.resting.insert(self.resting.partition_point(|(at, _)| *at <= due), (due, it));
             }
             Next::Done => {}
             Next::Rest | Next::Failed => tracing::warn!(

@@ -3,6 +3,7 @@
 //!
 //! Time only chooses when to ask. Whoever asks, and however often, the primary slot gives the same answer.
 
+use sunstar_base::backoff::Backoff;
 use sunstar_base::{Micros, SlotSet};
 use sunstar_txn::Unfinished;
 
@@ -16,8 +17,8 @@ use crate::protocol::{Answered, Failure};
 /// How much longer than the lease a follower waits. It steps in only if the leader's node does not.
 const FOLLOWERS_DELAY: Micros = Micros::from_secs(1);
 
-/// The time after which the resolver tries again to finish a transaction.
-const REPEAT_AFTER: Micros = Micros::from_secs(2);
+/// The pauses between attempts to finish a transaction. An attempt itself waits out a short outage.
+const REPEATS: Backoff = Backoff::from_millis(2_000, 4_000);
 
 /// How long a sighting is kept. A replica in the middle of a long call shows nothing, so unseen work may still exist.
 const REMEMBERED: Micros = Micros::from_secs(30);
@@ -37,7 +38,7 @@ impl Router {
                 (cx.now.since(sighting.first), if leads { 0 } else { FOLLOWERS_DELAY.0 });
             oldest = if leads && left.held.is_some() { oldest.max(age) } else { oldest };
             if age.0 >= u64::from(left.transaction.lease_ms) * 1_000 + delay
-                && sighting.tried.is_none_or(|at| cx.now.since(at) >= REPEAT_AFTER)
+                && sighting.tried.is_none_or(|at| cx.now.since(at) >= REPEATS.after_failing(age))
             {
                 sighting.tried = Some(cx.now);
                 let mut steps = cx.steps(Mode::Plain, 0);

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use chrono::{DateTime, SecondsFormat};
 use sunstar_base::WallTime;
+use sunstar_base::backoff::Backoff;
 
 /// The name by which log filters know this file's events.
 const LOG_TARGET: &str = "sunstar::server::backup::progress";
@@ -51,7 +52,9 @@ pub(super) fn sleep_until(time: Instant) {
 
 /// The rest before another attempt at what has been failing for `failing`. Rests grow by a quarter each, from `least`.
 pub(super) fn backoff(failing: Duration, least: Duration) -> Duration {
-    (failing / 4).max(least).min(BACKOFF_MAX)
+    Backoff { first: least.into(), longest: BACKOFF_MAX.into() }
+        .after_failing(failing.into())
+        .into()
 }
 
 /// The present date and time.

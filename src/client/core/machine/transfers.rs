@@ -12,9 +12,10 @@
 
 use std::ops::Range;
 
+use sunstar_base::backoff::Backoff;
 use sunstar_base::limits::{CALL_MAX, LONG_CALL_MAX, LONG_VALUE_MAX};
 use sunstar_base::stage::{CROWDED, Envelope, GONE, Handle, RAW, Stage, Token};
-use sunstar_base::{Micros, Slot, Time};
+use sunstar_base::{Slot, Time};
 use sunstar_wire::client::RequestBuilder;
 
 use super::Core;
@@ -26,7 +27,7 @@ use crate::core::stray::{Caller, Stray};
 use crate::core::transfer::{Answered, PIECE_BYTES, Phase, Transfer, Transfers, length_of};
 
 /// How long a read waits before it is tried again.
-const PAUSE: Micros = Micros::from_millis(50);
+const PAUSES: Backoff = Backoff::from_millis(50, 400);
 
 /// How a transfer ends.
 enum End {
@@ -349,7 +350,7 @@ impl Core {
             let is_overdue =
                 now >= all[&id].deadline && (is_write || now >= self.transfers.patient_until);
             if total > room && length <= fetching_max && !is_overdue {
-                return self.shared.wake_before(now + PAUSE);
+                return self.shared.wake_before(now + PAUSES.first);
             }
             let mut transfer = self.transfers.take_queued(id);
             let Phase::Queued(handle, result) = transfer.phase else {
@@ -424,7 +425,9 @@ impl Core {
     }
 
     fn read_again(&mut self, transfer: &mut Transfer, rejection: Rejection) -> Option<End> {
-        let resume_at = self.shared.now + PAUSE;
+        let progressed_at = transfer.deadline - self.shared.options.operation_timeout;
+        let resume_at =
+            self.shared.now + PAUSES.after_failing(self.shared.now.since(progressed_at));
         transfer.phase = Phase::Pausing(resume_at);
         self.shared.wake_before(resume_at);
         (resume_at >= transfer.deadline).then(|| End::rejected(rejection))

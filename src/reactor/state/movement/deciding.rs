@@ -1,5 +1,6 @@
 //! What a group's leader decides about its slots, when time passes and when a message comes.
 
+use sunstar_base::backoff::Backoff;
 use sunstar_base::{GroupId, Time};
 use sunstar_placement::{FIRST_EPOCH, META, ShardMap};
 use sunstar_wire::map::SlotRun;
@@ -13,7 +14,6 @@ use super::legs::Leg;
 use super::pull::RETRY_AFTER;
 use super::state::{Verdict, runs_of};
 use super::view::View;
-use crate::backoff::Backoff;
 
 /// The pauses between the attempts to begin an epoch.
 const ADVANCES: Backoff = Backoff::from_millis(100, 800);

@@ -2,6 +2,7 @@
 //!
 //! That a slot is being fetched proves nothing, since its pieces may be refused.
 
+use sunstar_base::backoff::Backoff;
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Index, Slot, Time};
 use sunstar_kv::SlotState;
@@ -11,7 +12,6 @@ use super::effects::MoveEffects;
 use super::legs::Leg;
 use super::state::runs_of;
 use super::view::View;
-use crate::backoff::Backoff;
 
 /// The pauses between the questions to one owner. They stay short, because nobody serves a frozen slot.
 const PAUSES: Backoff = Backoff::from_millis(200, 400);

@@ -1,5 +1,6 @@
 //! How the leader of a group reports to a reconciliation, until the group's `halt` is settled.
 
+use sunstar_base::backoff::Backoff;
 use sunstar_base::{Index, Slot, Time};
 use sunstar_kv::SlotState;
 use sunstar_placement::{Held, Holding, Inventory, META};
@@ -8,7 +9,6 @@ use sunstar_wire::movement::{Award, Message, Order, Return};
 use super::effects::MoveEffects;
 use super::halt::Halt;
 use super::view::View;
-use crate::backoff::Backoff;
 
 /// The pauses between the reports of one halt.
 const PAUSES: Backoff = Backoff::from_millis(200, 1_600);

@@ -4,6 +4,7 @@
 //! some group skipped epochs. Only the group that has the slot knows for sure. So it offers the
 //! slot until that is gone, even while its own log takes no entry.
 
+use sunstar_base::backoff::Backoff;
 use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{GroupId, Micros, Slot, Time};
 use sunstar_placement::ShardMap;
@@ -15,7 +16,6 @@ use super::giving::Giving;
 use super::pull::RETRY_AFTER;
 use super::state::{NOBODY, runs_of, slots_of};
 use super::view::View;
-use crate::backoff::Backoff;
 use crate::planted::{PlantedBug, is_planted};
 
 /// The pauses between two rounds of offers.

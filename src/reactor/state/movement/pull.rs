@@ -1,6 +1,7 @@
 //! One slot being fetched: the piece that is requested, whether it came, and the room promised to
 //! the slot.
 
+use sunstar_base::backoff::Backoff;
 use sunstar_base::{GroupId, Index, Micros, Time};
 use sunstar_kv::Arrival;
 
@@ -8,7 +9,6 @@ use super::effects::MoveEffects;
 use super::room::{FIRST_MAX, Room};
 use super::source::Source;
 use super::view::View;
-use crate::backoff::Backoff;
 use crate::planted::{PlantedBug, is_planted};
 
 /// How long a leader waits for an order to pass through its log, or for room, before it looks again.

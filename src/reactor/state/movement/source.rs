@@ -3,9 +3,8 @@
 //! If the old owner has said anything since a request, only that request is lost or slow, and it is repeated alone. If
 //! the old owner is silent, one request probes for all the others, and only that one goes by every path.
 
+use sunstar_base::backoff::Backoff;
 use sunstar_base::{Micros, Time};
-
-use crate::backoff::Backoff;
 
 /// The pauses between the probes of a silent group, and at least those between the requests for one piece.
 const RETRIES: Backoff = Backoff::from_millis(100, 1_600);

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
+use sunstar_base::backoff::Backoff;
 use sunstar_base::{Slot, Time};
 use sunstar_cli::failure::Failure;
 use sunstar_client::blocking::Clock;
@@ -31,7 +32,7 @@ use crate::target::{Content, Target, Write};
 
 /// How long changes are gathered before they are applied.
 const GATHERING: Duration = Duration::from_millis(50);
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
+const RETRIES: Backoff = Backoff::from_millis(250, 2_000);
 /// How often Redis hears from a follower that is busy with a snapshot in its file.
 const HOLDING: Duration = Duration::from_secs(1);
 const SPOOL_BUFFER: usize = 256 << 10;
@@ -192,7 +193,7 @@ impl Follower<'_> {
             self.enter(Phase::Connecting);
             // The interrupted round will write its keys again.
             self.target.flush()?;
-            std::thread::sleep(RETRY_PAUSE);
+            std::thread::sleep(RETRIES.after_failing(self.clock.now().since(self.heard_at)).into());
         }
     }
 
