@@ -71,6 +71,7 @@
 
 mod answers;
 mod clock;
+mod connectivity;
 mod cut;
 mod entry;
 mod lane;
@@ -81,6 +82,8 @@ mod tests;
 
 pub use answers::{LaneView, Refusal};
 pub use clock::HybridClock;
+#[doc(hidden)]
+pub use connectivity::Connectivity;
 pub use cut::{Cut, CutError, Point};
 pub use entry::{Content, Entry, Merged};
 pub use order::{Merge, MergeConfig};

@@ -33,7 +33,7 @@ use super::role::Role;
 use super::waiters::{Outcome, WaitFor, Waiter};
 use super::{Configuration, EntryKind, MessageBody, Output, Raft, Refusal};
 
-/// What a member asks its leader to propose. The host hands it back by `Raft::accept`, once.
+/// What a member asks its leader to propose. The host hands it back by `Raft::accept` or `Raft::refuse`, once.
 #[derive(Debug)]
 pub struct Forwarded {
     pub(super) from: NodeId,
@@ -138,6 +138,13 @@ impl Raft {
         if let Ok((_, index)) = result {
             self.note_awaited(from, index, output);
         }
+    }
+
+    /// Leader: refuses what a member forwarded as [`Refusal::Overloaded`], for a reason that only the host knows.
+    #[expect(clippy::needless_pass_by_value, reason = "a proposal is answered once")]
+    pub fn refuse(&self, forwarded: Forwarded, output: &mut Output) {
+        let (request, result) = (forwarded.request, Err(Refusal::Overloaded));
+        self.answer(forwarded.from, MessageBody::ProposeResponse { request, result }, output);
     }
 
     fn submit_entry(

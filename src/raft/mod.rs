@@ -105,6 +105,8 @@ mod encoding;
 mod entry;
 mod error;
 mod forwarding;
+#[doc(hidden)]
+pub mod hosting;
 mod io;
 mod joining;
 mod lease;

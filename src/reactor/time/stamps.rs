@@ -1,6 +1,7 @@
 //! What peers and the wall clock say of the time, and how long a start waits for that clock.
 
 use sunstar_base::{GroupId, Micros, NodeId, Time, WallTime};
+use sunstar_raft::hosting::LogClock;
 use sunstar_wire::peer::PeerClock;
 
 use super::Alarms;
@@ -8,7 +9,6 @@ use crate::core::Core;
 use crate::host::Host;
 use crate::replica::Replica;
 use crate::replica::clock::logged_date_ahead;
-use crate::state::time::log_clock::LogClock;
 
 /// The longest that a start waits for a wall clock that was set back. A clock that is further
 /// behind is taken to be right.

@@ -1,10 +1,7 @@
 //! What a replica knows of its group's time.
 
-pub(crate) mod log_clock;
-
 use sunstar_base::{Index, Term, Time, WallTime};
-
-use self::log_clock::LogClock;
+use sunstar_raft::hosting::LogClock;
 
 /// What one replica knows of its group's time.
 #[derive(Default)]

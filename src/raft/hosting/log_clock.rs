@@ -22,7 +22,7 @@
 //!   slowly, because the leader's word may just have been long on its way.
 //! - The log has the last word: time goes on from the last stamp if that is later. A leader of the first release
 //!   stamps what its wall clock shows.
-//! - Lanes have no clock of their own after an outage: commands come to them with the first one's time (`merging`).
+//! - Lanes have no clock of their own after an outage: commands come to them with the first one's time.
 
 use sunstar_base::{NodeId, Term, Time, WallTime};
 
@@ -32,7 +32,7 @@ const SLEW_PART: u64 = 200;
 
 /// What a replica knows of its group's log time.
 #[derive(Debug, Default)]
-pub(crate) struct LogClock {
+pub struct LogClock {
     /// The log time at the moment `at`. From then on it advances with this node's clock.
     shown: WallTime,
     at: Time,
@@ -49,22 +49,24 @@ pub(crate) struct LogClock {
 
 impl LogClock {
     /// The log time at `now`.
-    pub(crate) fn read(&self, now: Time) -> WallTime {
+    #[inline]
+    pub fn read(&self, now: Time) -> WallTime {
         WallTime(self.shown.0.saturating_add(now.since(self.at).0))
     }
 
     /// Whether the clock includes every outage.
-    pub(super) const fn has_counted(&self) -> bool {
+    pub const fn has_counted(&self) -> bool {
         self.has_counted
     }
 
     /// The moment at which the clock shows `time`; a past one if it does already.
-    pub(crate) fn when(&self, time: WallTime) -> Time {
+    pub fn when(&self, time: WallTime) -> Time {
         Time((self.at.0.saturating_add(time.0)).saturating_sub(self.shown.0))
     }
 
     /// Advances the clock to `time`, unless it is further already.
-    pub(crate) fn observe(&mut self, now: Time, time: WallTime) {
+    #[inline]
+    pub fn observe(&mut self, now: Time, time: WallTime) {
         if time > self.read(now) {
             (self.shown, self.at) = (time, now);
         }
@@ -72,7 +74,8 @@ impl LogClock {
 
     /// Moves the clock towards `time`, which the leader's showed a moment ago or earlier: forwards
     /// at once, backwards slowly.
-    pub(crate) fn approach(&mut self, now: Time, time: WallTime) {
+    #[inline]
+    pub fn approach(&mut self, now: Time, time: WallTime) {
         let slew = now.since(self.at).0 / SLEW_PART;
         if slew == 0 {
             return self.observe(now, time);
@@ -81,21 +84,21 @@ impl LogClock {
     }
 
     /// Follows the leader's word that the log time is `time`.
-    pub(crate) fn follow(&mut self, now: Time, time: WallTime) {
+    pub fn follow(&mut self, now: Time, time: WallTime) {
         self.approach(now, time);
         self.has_counted = true;
         self.heard = Vec::new();
     }
 
     /// Records the log time reported by a member that is not known to lead.
-    pub(crate) fn hear(&mut self, now: Time, from: NodeId, time: WallTime) {
+    pub fn hear(&mut self, now: Time, from: NodeId, time: WallTime) {
         self.heard.retain(|(node, _)| *node != from);
         self.heard.push((from, Self { shown: time, at: now, ..Self::default() }));
     }
 
     /// Sets the clock when this replica begins to lead. `walls`: what the members' wall clocks
     /// show.
-    pub(crate) fn lead(&mut self, now: Time, term: Term, walls: impl FnOnce() -> Vec<WallTime>) {
+    pub fn lead(&mut self, now: Time, term: Term, walls: impl FnOnce() -> Vec<WallTime>) {
         self.led = term;
         let mut counted: Vec<WallTime> =
             self.heard.drain(..).map(|(_, clock)| clock.read(now)).collect();
@@ -114,7 +117,7 @@ impl LogClock {
 }
 
 /// The median of `times`, or the lower of the two middle ones; `None` if there are none.
-fn lower_middle(mut times: Vec<WallTime>) -> Option<WallTime> {
+pub fn lower_middle(mut times: Vec<WallTime>) -> Option<WallTime> {
     times.sort_unstable();
     let middle = times.len().checked_sub(1)? / 2;
     Some(times[middle])

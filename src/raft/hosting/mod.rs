@@ -1,0 +1,11 @@
+//! Policies that both of Sunstar's hosts of Raft need: the program's reactor, and the Raft server.
+//!
+//! The core does not use them, and they are not part of this crate's promised interface.
+
+mod fitness;
+mod log_clock;
+mod window;
+
+pub use fitness::Fitness;
+pub use log_clock::{LogClock, lower_middle};
+pub use window::Window;

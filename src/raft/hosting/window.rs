@@ -1,0 +1,85 @@
+//! How many bytes may be in flight to one node.
+//!
+//! Heartbeats wait behind the bulk data on their link. A fixed window either fills a slow link for seconds, which causes
+//! elections and repeats, or leaves a fast one idle. So the window follows the delay: it is what the link delivers in
+//! about a round trip and a tenth of the election timeout.
+//!
+//! Source: the idea of a target delay is that of LEDBAT (RFC 6817).
+
+use std::ops::RangeInclusive;
+
+use sunstar_base::{Micros, Time};
+
+/// A window grows to at most this multiple of the bytes that were seen in flight.
+const GROWTH: u64 = 3;
+
+/// The limit of unacknowledged bytes on one link.
+#[derive(Clone, Debug)]
+pub struct Window {
+    range: RangeInclusive<u64>,
+    election_timeout: Micros,
+    /// Within `range`.
+    bytes: u64,
+    /// The round trip of the empty link, as far as it is known.
+    round_trip: Micros,
+    /// When an acknowledgement last set `bytes`.
+    set_at: Time,
+}
+
+impl Window {
+    /// A window that stays within `range`, and begins at its low end.
+    pub fn new(range: RangeInclusive<u64>, election_timeout: Micros) -> Self {
+        let (bytes, round_trip) = (*range.start(), election_timeout);
+        Self { range, election_timeout, bytes, round_trip, set_at: Time(0) }
+    }
+
+    /// The bytes that may be in flight.
+    #[inline]
+    pub const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Takes the acknowledgement of a message that left at `sent_at`, as the last of `in_flight` bytes.
+    pub fn acknowledged(&mut self, now: Time, sent_at: Time, in_flight: u64) {
+        let (delay, timeout) = (now.since(sent_at), self.election_timeout.0);
+        // A route may have become longer. The window then shrinks until it measures that.
+        if in_flight <= *self.range.start() || delay < self.round_trip {
+            self.round_trip = delay;
+        }
+        let allowed = (self.round_trip.0 * 3 / 2 + timeout / 10).min(timeout / 2);
+        let mut bytes =
+            (in_flight.saturating_mul(allowed) / delay.0.max(1)).min(GROWTH * in_flight);
+        if delay.0 <= allowed && bytes < self.bytes {
+            // The sender has not used the window, so the link may have become slower unseen.
+            if now.since(self.set_at).0 < timeout {
+                return;
+            }
+            bytes = bytes.max(self.bytes / 2);
+        }
+        (self.bytes, self.set_at) = (bytes.clamp(*self.range.start(), *self.range.end()), now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RANGE: RangeInclusive<u64> = 10_000..=10_000_000;
+
+    #[test]
+    fn a_window_follows_the_speed_of_its_link_and_shrinks_while_it_is_unused() {
+        let (mut window, mut now) = (Window::new(RANGE, Micros::from_secs(1)), Time(0));
+        let mut settle = |bytes_per_ms: u64, round_trip_ms: u64, offered: u64| {
+            for _ in 0..200 {
+                let (sent_at, bytes) = (now, window.bytes().min(offered));
+                now = now + Micros::from_millis(round_trip_ms.max(bytes / bytes_per_ms));
+                window.acknowledged(now, sent_at, bytes);
+            }
+            window.bytes()
+        };
+        assert_eq!(settle(1_000_000, 1, u64::MAX), *RANGE.end());
+        assert!((90_000..=110_000).contains(&settle(1_000, 1, u64::MAX)), "a tenth of a second");
+        assert_eq!(settle(1_000_000, 200, u64::MAX), *RANGE.end(), "a longer route");
+        assert_eq!(settle(1_000_000, 200, 100), *RANGE.start());
+    }
+}
