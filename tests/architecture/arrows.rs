@@ -129,7 +129,7 @@ const RESTRICTIONS: &[Restriction] = &[
             "load",
             "raft_server/io",
             // Calls from other threads.
-            "raft_server/driver/handle.rs",
+            "raft_server/driver/inlet.rs",
             // With the feature `planted-bugs` only: which mistake to make.
             "base/planted.rs",
         ],

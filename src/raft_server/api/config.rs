@@ -6,7 +6,8 @@ use sunstar_base::{GroupId, NodeId};
 use sunstar_raft::Lease;
 
 use super::error::ConfigError;
-use super::members::{Address, Members, check_member};
+use super::members::{Address, Members};
+use super::validation::check_member;
 
 /// The largest command, in bytes.
 pub const COMMAND_BYTES_MAX: usize = 8 << 20;

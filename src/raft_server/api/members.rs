@@ -3,12 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
-use std::str::FromStr;
 
 use sunstar_base::NodeId;
-use sunstar_base::limits::NODES_MAX;
-
-use super::error::ConfigError;
 
 /// Where other hosts reach a host. Only the transport reads it; TCP takes `host:port`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -21,11 +17,6 @@ impl Address {
     /// The address as it was given.
     pub fn as_str(&self) -> &str {
         &self.0
-    }
-
-    pub(crate) fn check(&self) -> Result<(), ConfigError> {
-        let fits = (1..=Self::BYTES_MAX).contains(&self.0.len());
-        if fits { Ok(()) } else { Err(ConfigError::AddressLength { bytes: self.0.len() }) }
     }
 }
 
@@ -126,55 +117,6 @@ impl Members {
     pub fn all(&self) -> impl Iterator<Item = (NodeId, &Address)> {
         self.voters.iter().chain(&self.learners).map(|(&node, address)| (node, address))
     }
-
-    pub(crate) fn check(&self) -> Result<(), ConfigError> {
-        if self.voters.is_empty() {
-            return Err(ConfigError::NoVoters);
-        }
-        let count = self.voters.len() + self.learners.len();
-        if count > MEMBERS_MAX {
-            return Err(ConfigError::TooManyMembers { count, max: MEMBERS_MAX });
-        }
-        if let Some(&node) = self.learners.keys().find(|node| self.voters.contains_key(node)) {
-            return Err(ConfigError::ListedTwice(node));
-        }
-        let mut owners = BTreeMap::new();
-        for (node, address) in self.all() {
-            check_member(node, address)?;
-            if let Some(other) = owners.insert(address, node) {
-                let (nodes, address) = ([other, node], address.clone());
-                return Err(ConfigError::SharedAddress { nodes, address });
-            }
-        }
-        Ok(())
-    }
-}
-
-pub(crate) fn check_member(node: NodeId, address: &Address) -> Result<(), ConfigError> {
-    if node == NodeId(0) { Err(ConfigError::NodeZero) } else { address.check() }
-}
-
-impl FromStr for Members {
-    type Err = ConfigError;
-
-    fn from_str(text: &str) -> Result<Self, ConfigError> {
-        let mut members = Self::default();
-        for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {
-            let malformed = || ConfigError::MemberSyntax(item.to_owned());
-            let learner = item.strip_prefix(LEARNER);
-            let (id, address) = learner.unwrap_or(item).split_once('=').ok_or_else(malformed)?;
-            // Logs and errors print node 1 as `n1`.
-            let digits = id.trim().strip_prefix('n').unwrap_or(id.trim());
-            let node = NodeId(digits.parse().map_err(|_| malformed())?);
-            if members.address(node).is_some() {
-                return Err(ConfigError::ListedTwice(node));
-            }
-            let list = if learner.is_some() { &mut members.learners } else { &mut members.voters };
-            list.insert(node, address.trim().into());
-        }
-        members.check()?;
-        Ok(members)
-    }
 }
 
 impl fmt::Display for Members {
@@ -188,31 +130,4 @@ impl fmt::Display for Members {
     }
 }
 
-const LEARNER: &str = "learner:";
-
-/// During a change, a Raft configuration lists the old members and the new ones together.
-const MEMBERS_MAX: usize = NODES_MAX / 4;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn members_are_read_as_they_are_printed() {
-        let members: Members = " n1 = a:1 ,2=[::1]:2,learner:7=c:3,".parse().unwrap();
-        assert_eq!(members.to_string(), "1=a:1,2=[::1]:2,learner:7=c:3");
-        assert_eq!(members.to_string().parse(), Ok(members));
-    }
-
-    #[test]
-    fn a_list_that_makes_no_group_is_refused_by_name() {
-        let error = |text: &str| text.parse::<Members>().unwrap_err();
-        assert_eq!(error(""), ConfigError::NoVoters);
-        assert_eq!(error("learner:1=a:1"), ConfigError::NoVoters);
-        assert_eq!(error("0=a:1"), ConfigError::NodeZero);
-        assert_eq!(error("1="), ConfigError::AddressLength { bytes: 0 });
-        assert_eq!(error("1=a:1,learner:1=b:1"), ConfigError::ListedTwice(NodeId(1)));
-        assert_eq!(error("a:1"), ConfigError::MemberSyntax("a:1".to_owned()));
-        assert!(matches!(error("1=a:1,2=a:1"), ConfigError::SharedAddress { .. }));
-    }
-}
+pub(super) const LEARNER: &str = "learner:";

@@ -6,3 +6,4 @@ pub(crate) mod machine;
 pub(crate) mod members;
 pub(crate) mod status;
 pub(crate) mod storage_error;
+pub(crate) mod validation;

@@ -1,20 +1,13 @@
 //! The calls of a host and of its servers, for other threads and runtimes.
-//!
-//! This is the only place where threads share anything: a queue that carries closures to the host, a slot for each
-//! answer, and the reason for the host's end. A caller on another thread has no other way in.
 
 use std::convert::identity;
 use std::fmt;
 use std::marker::PhantomData;
-use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll};
 
-use futures_channel::{mpsc, oneshot};
-use futures_lite::{StreamExt, future};
 use sunstar_base::{GroupId, NodeId};
 
 use super::host::Host;
+use super::inlet::{Pending, Remote};
 use super::server::Server;
 use crate::api::config::GroupConfig;
 use crate::api::error::{Error, Reason};
@@ -24,18 +17,11 @@ use crate::api::status::Status;
 use crate::protocol::calls::{Call, Done, Request, ending};
 use crate::protocol::roster::Change;
 
-/// The calls from other threads in one turn, so that they cannot keep it from ending.
-const ERRANDS_MAX: usize = 1 << 14;
-
-/// Runs on the host's thread, or is told why the host has ended.
-type Errand = Box<dyn FnOnce(Result<&Host, Reason>) + Send>;
-
 /// A [`Host`] for any thread. Clones are cheap, and dropping them stops nothing.
 #[derive(Clone)]
 pub struct HostHandle {
     node: NodeId,
-    errands: mpsc::UnboundedSender<Errand>,
-    ended: Arc<OnceLock<Reason>>,
+    remote: Remote<Host>,
 }
 
 /// A [`Server`] for any thread, with the same calls. Clones are cheap, and dropping them stops nothing.
@@ -48,30 +34,18 @@ pub struct Handle<M> {
     machine: PhantomData<fn() -> M>,
 }
 
-/// The answer to a call from another thread. Await it on any runtime, or [`wait`](Self::wait) for it.
-///
-/// The call has begun, and goes on if this is dropped.
-#[must_use = "it says whether the call has succeeded"]
-#[derive(Debug)]
-pub struct Pending<T>(oneshot::Receiver<Result<T, Error>>);
-
-impl<T> Pending<T> {
-    /// Blocks this thread until the answer has come. Never call it on the host's own thread, which would wait for
-    /// itself.
-    ///
-    /// # Errors
-    /// Those of the call.
-    pub fn wait(self) -> Result<T, Error> {
-        future::block_on(self)
+impl Host {
+    /// Returns a handle for other threads.
+    pub fn handle(&self) -> HostHandle {
+        HostHandle { node: self.node(), remote: self.0.remote.clone() }
     }
 }
 
-impl<T> Future for Pending<T> {
-    type Output = Result<T, Error>;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let answer = Pin::new(&mut self.0).poll(context);
-        answer.map(|answer| answer.unwrap_or(Err(Error::Unknown(Reason::Stopped))))
+impl<M: StateMachine> Server<M> {
+    /// Returns a handle for other threads.
+    pub fn handle(&self) -> Handle<M> {
+        let (host, group, number) = (self.host().handle(), self.group(), self.number());
+        Handle { host, group, number, machine: PhantomData }
     }
 }
 
@@ -87,7 +61,7 @@ impl HostHandle {
         config: GroupConfig,
         make_empty: impl Fn() -> M + Send + 'static,
     ) -> Pending<Handle<M>> {
-        self.visit(|host, done: Done<Handle<M>>| match host {
+        self.remote.visit(|host, done: Done<Handle<M>>| match host {
             Ok(host) => {
                 let done = |server: Result<Server<M>, Error>| done(server.map(|it| it.handle()));
                 host.start_then(config, make_empty, identity, Box::new(done));
@@ -98,7 +72,7 @@ impl HostHandle {
 
     /// See [`Host::delete`].
     pub fn delete(&self, group: GroupId) -> Pending<()> {
-        self.visit(move |host, done| match host {
+        self.remote.visit(move |host, done| match host {
             Ok(host) => host.delete_then(group, done),
             Err(reason) => done(Err(Error::Rejected(reason))),
         })
@@ -111,7 +85,7 @@ impl HostHandle {
         make_empty: impl Fn() -> M + Send + 'static,
         query: impl FnOnce(M) -> R + Send + 'static,
     ) -> Pending<R> {
-        self.visit(move |host, done: Done<R>| match host {
+        self.remote.visit(move |host, done: Done<R>| match host {
             Ok(host) => host.salvage_then(group, make_empty, Box::new(|it| done(it.map(query)))),
             Err(reason) => done(Err(Error::Rejected(reason))),
         })
@@ -119,31 +93,14 @@ impl HostHandle {
 
     /// See [`Host::stop`].
     pub fn stop(&self) -> Pending<()> {
-        self.visit(|host, done| match host {
+        self.remote.visit(|host, done| match host {
             Ok(host) => host.mailbox().push(Request::Stop(done)),
             Err(reason) => done(ending(&reason)),
         })
     }
-
-    fn visit<T: Send + 'static>(
-        &self,
-        errand: impl FnOnce(Result<&Host, Reason>, Done<T>) + Send + 'static,
-    ) -> Pending<T> {
-        let (sender, receiver) = oneshot::channel();
-        // The caller may have dropped its end.
-        let errand: Errand = Box::new(|host| errand(host, Box::new(|it| _ = sender.send(it))));
-        if let Err(refused) = self.errands.unbounded_send(errand) {
-            refused.into_inner()(Err(self.ended.get().cloned().unwrap_or(Reason::Stopped)));
-        }
-        Pending(receiver)
-    }
 }
 
 impl<M: StateMachine> Handle<M> {
-    pub(super) fn new(host: HostHandle, group: GroupId, number: u64) -> Self {
-        Self { host, group, number, machine: PhantomData }
-    }
-
     /// The group's ID.
     pub fn group(&self) -> GroupId {
         self.group
@@ -279,37 +236,8 @@ impl<M: StateMachine> Handle<M> {
     ) -> Pending<T> {
         let (group, number) = (self.group, self.number);
         self.host
+            .remote
             .visit(move |host, done| errand(host.and_then(|it| it.server(group, number)), done))
-    }
-}
-
-/// The host's end of its handles.
-pub(super) struct Inlet {
-    errands: mpsc::UnboundedReceiver<Errand>,
-    ended: Arc<OnceLock<Reason>>,
-}
-
-impl Inlet {
-    pub(super) fn new(node: NodeId) -> (HostHandle, Self) {
-        let ((sender, errands), ended) = (mpsc::unbounded(), Arc::default());
-        (HostHandle { node, errands: sender, ended: Arc::clone(&ended) }, Self { errands, ended })
-    }
-
-    /// Runs the errands that have come. Returns whether there may be more.
-    pub(super) fn serve(&mut self, context: &mut Context<'_>, host: &Host) -> bool {
-        for _ in 0..ERRANDS_MAX {
-            let Poll::Ready(Some(errand)) = self.errands.poll_next(context) else { return false };
-            errand(Ok(host));
-        }
-        true
-    }
-
-    pub(super) fn close(&mut self, reason: &Reason) {
-        let reason = self.ended.get_or_init(|| reason.clone());
-        self.errands.close();
-        while let Ok(errand) = self.errands.try_recv() {
-            errand(Err(reason.clone()));
-        }
     }
 }
 

@@ -5,7 +5,9 @@
 
 pub(crate) mod handle;
 pub(crate) mod host;
+pub(crate) mod inlet;
 mod jobs;
 mod mailbox;
 pub(crate) mod server;
+mod starting;
 mod turns;

@@ -7,7 +7,6 @@ use std::rc::Rc;
 
 use sunstar_base::{GroupId, NodeId};
 
-use super::handle::Handle;
 use super::host::Host;
 use super::mailbox::{answer, ask};
 use crate::api::error::{Error, Reason};
@@ -56,9 +55,8 @@ impl<M: StateMachine> Server<M> {
         &self.0.host
     }
 
-    /// Returns a handle for other threads.
-    pub fn handle(&self) -> Handle<M> {
-        Handle::new(self.0.host.handle(), self.0.group, self.0.number)
+    pub(super) fn number(&self) -> u64 {
+        self.0.number
     }
 
     /// Replicates a command, and returns its output once a majority has stored it and this member has applied it.

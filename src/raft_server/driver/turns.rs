@@ -8,15 +8,16 @@ use std::task::{Context, Poll};
 
 use sunstar_base::{GroupId, Time};
 
-use super::handle::Inlet;
 use super::host::Host;
+use super::inlet::Inlet;
 use super::jobs;
 use crate::api::config::HostConfig;
 use crate::api::error::{Error, Reason};
 use crate::parts::{Clock, FailureDetector, Parts, Storage, StorageError, Transport};
+use crate::protocol::Protocol;
 use crate::protocol::calls::{Request, ending};
+use crate::protocol::deadline::NEVER;
 use crate::protocol::jobs::{Job, Report};
-use crate::protocol::{NEVER, Protocol};
 
 /// The jobs that load or save at a time. A thousand groups that start together would run out of files.
 const DISK_JOBS_MAX: usize = 8;
@@ -25,10 +26,28 @@ const ARRIVALS_MAX: usize = 256;
 
 type Task<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
+impl Host {
+    /// Makes a host from your own parts. Spawn the future that comes with it on this thread: it does all the work, and
+    /// completes when the host has stopped. Dropping it is like a crash.
+    ///
+    /// # Errors
+    /// If a setting is out of range.
+    pub fn new<S: Storage, T: Transport, D: FailureDetector, C: Clock>(
+        config: HostConfig,
+        parts: Parts<S, T, D, C>,
+    ) -> Result<(Self, impl Future<Output = Result<(), Error>> + 'static), Error> {
+        config.check()?;
+        let (remote, inlet) = Inlet::new();
+        let host = Self::with_remote(config.node, remote);
+        let attendant = Attendant { host: host.clone(), inlet };
+        Ok((host, run(config, parts, attendant)))
+    }
+}
+
 /// Closes a host's mailboxes however its future ends, so that no caller waits for ever.
-pub(super) struct Attendant {
-    pub host: Host,
-    pub inlet: Inlet,
+struct Attendant {
+    host: Host,
+    inlet: Inlet<Host>,
 }
 
 impl Attendant {
@@ -44,7 +63,7 @@ impl Drop for Attendant {
     }
 }
 
-pub(super) async fn run<S: Storage, T: Transport, D: FailureDetector, C: Clock>(
+async fn run<S: Storage, T: Transport, D: FailureDetector, C: Clock>(
     config: HostConfig,
     parts: Parts<S, T, D, C>,
     mut attendant: Attendant,

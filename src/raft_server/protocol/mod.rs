@@ -8,6 +8,7 @@
 pub(crate) mod calls;
 pub(crate) mod codec;
 mod context;
+pub(crate) mod deadline;
 pub(crate) mod frame;
 mod group;
 pub(crate) mod image;
@@ -28,6 +29,7 @@ use sunstar_base::{GroupId, Time, WallTime};
 
 use self::calls::{Done, Request};
 use self::context::{Context, Stopwatch};
+use self::deadline::NEVER;
 use self::frame::{Frame, Note, Sender, Word};
 use self::group::Group;
 use self::jobs::{Job, Report};
@@ -36,9 +38,6 @@ use crate::api::config::HostConfig;
 use crate::api::error::{ConfigError, Error, Reason};
 use crate::api::members::Address;
 use crate::parts::{Arrival, FailureDetector, Record};
-
-/// A deadline that never comes.
-pub(crate) const NEVER: Time = Time(u64::MAX);
 
 /// The most groups of which a rumour is kept.
 const RUMOURS_MAX: usize = 1 << 16;

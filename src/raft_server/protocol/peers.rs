@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{Micros, NodeId, Time};
 
-use super::NEVER;
+use super::deadline::NEVER;
 use super::frame::Sender;
 use crate::api::config::HostConfig;
 use crate::api::members::Address;

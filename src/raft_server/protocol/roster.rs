@@ -10,7 +10,8 @@ use sunstar_raft::Configuration;
 use super::codec::{Malformed, Put, Reader, length};
 use crate::api::config::Founding;
 use crate::api::error::ConfigError;
-use crate::api::members::{Address, Members, check_member};
+use crate::api::members::{Address, Members};
+use crate::api::validation::check_member;
 
 /// The incarnation of every member. Raft lets an empty learner whose incarnation is named become certain without
 /// hearing from every voter, which it must if it is to replace a dead one. That is safe with one name for all disks.

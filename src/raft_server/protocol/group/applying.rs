@@ -3,72 +3,17 @@
 //! A host that applies hears no heartbeat and sends none. So a turn ends after some bytes of entries, or after some time,
 //! which may be in the middle of an entry. Reads and snapshots wait for the end of that entry.
 
-use sunstar_base::{Bytes, WallTime};
 use sunstar_merge::{Content, Merged};
 use sunstar_raft::Configuration;
 
-use super::Desk;
 use super::commands::Reply;
+use super::desk::Desk;
 use super::replica::Replica;
-use crate::api::error::{Error, Reason};
+use super::state::applying::Begun;
+use crate::api::error::Reason;
 use crate::api::machine::Position;
 use crate::protocol::context::Context;
 use crate::protocol::payload::{Commands, Payload};
-
-/// Bytes of entries that a group applies in one turn, about.
-const TURN_BYTES: usize = 1 << 20;
-
-#[derive(Default)]
-pub(super) struct Applying {
-    /// The turn that the next two fields are about. A group may advance several times in it.
-    turn: u64,
-    /// Bytes that may still be applied. If none are left, entries may be ready that must wait for the next turn.
-    budget: usize,
-    /// Whether the turn before had none left.
-    was_spent: bool,
-    begun: Option<Begun>,
-}
-
-/// An entry of which some commands are not executed yet.
-struct Begun {
-    payload: Bytes,
-    /// The bytes of those commands, which end the payload.
-    rest: usize,
-    time: WallTime,
-    replies: std::vec::IntoIter<Reply>,
-}
-
-impl Applying {
-    pub(super) fn begin_turn(&mut self, context: &Context) {
-        if self.turn != context.turn {
-            (self.turn, self.was_spent, self.budget) = (context.turn, self.budget == 0, TURN_BYTES);
-        }
-    }
-
-    /// Lets the callers of `enqueue` run before their commands are executed. Never twice in a row, or nothing might be.
-    pub(super) fn give_way(&mut self) {
-        if !self.was_spent {
-            self.budget = 0;
-        }
-    }
-
-    pub(super) fn has_backlog(&self) -> bool {
-        self.budget == 0
-    }
-
-    /// Whether the state lacks part of the last entry that the merge has handed out.
-    pub(super) fn is_within_entry(&self) -> bool {
-        self.begun.is_some()
-    }
-
-    /// The rest of the entry is not executed here: the server ends, or a snapshot has replaced the state.
-    pub(super) fn close(&mut self, reason: &Reason) {
-        for mut reply in self.begun.take().into_iter().flat_map(|begun| begun.replies) {
-            reply.answer_place();
-            reply.fail(Error::Unknown(reason.clone()));
-        }
-    }
-}
 
 impl Replica {
     /// Applies as much as this turn may, and answers the reads that it allows.

@@ -19,9 +19,9 @@ use sunstar_base::{Bytes, Index, Micros, Term, Time};
 
 use crate::api::config::COMMAND_BYTES_MAX;
 use crate::api::error::{Error, Reason};
-use crate::protocol::NEVER;
 use crate::protocol::calls::{Done, OutputDone};
 use crate::protocol::context::Context;
+use crate::protocol::deadline::NEVER;
 use crate::protocol::payload::{Draft, Ticket};
 use crate::protocol::roster::Change;
 
@@ -33,7 +33,7 @@ const SENT_BYTES_MAX: usize = 16 << 20;
 pub(super) const CALL_BYTES: usize = 128;
 
 /// Who waits for a command.
-pub(super) enum Reply {
+pub(crate) enum Reply {
     Output(OutputDone),
     /// Waits only until the command's place is certain.
     Place(Done<()>),

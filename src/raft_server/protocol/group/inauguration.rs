@@ -8,8 +8,8 @@ use sunstar_base::{Micros, Term, Time};
 use sunstar_raft::{Doubt, Message, MessageBody};
 
 use super::lane::Lane;
-use crate::protocol::NEVER;
 use crate::protocol::context::Context;
+use crate::protocol::deadline::NEVER;
 
 impl Lane {
     /// Notes a founder that need not be waited for. It says so only once that is durable.

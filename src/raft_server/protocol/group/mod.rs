@@ -8,6 +8,7 @@
 
 mod applying;
 mod commands;
+mod desk;
 mod inauguration;
 mod lane;
 mod reads;
@@ -15,6 +16,7 @@ mod replica;
 mod salvage;
 mod seeker;
 mod snapshots;
+mod state;
 mod steering;
 mod transfers;
 
@@ -25,15 +27,16 @@ use sunstar_base::{GroupId, Index, NodeId, Term, Time};
 use sunstar_raft::HardState;
 
 use self::commands::{Commands, Reply};
+use self::desk::Desk;
 use self::reads::Reads;
 use self::replica::Replica;
 use self::seeker::{Enrolment, Seeker};
-use super::NEVER;
 use super::calls::{Call, Done, Start, ending};
 use super::context::Context;
+use super::deadline::NEVER;
 use super::frame::{Note, Sender};
 use super::image::Image;
-use super::jobs::{Job, Report, Wanted};
+use super::jobs::{Job, Report};
 use super::journal::Sequel;
 use super::machine::Machine;
 use super::peers::PeerEvent;
@@ -77,29 +80,6 @@ enum Stage {
     Salvaging(Rc<dyn Machine>),
     /// Waits for its jobs and records, so that the group's next server finds the storage at rest.
     Ending(Reason),
-}
-
-/// What a group has in every stage.
-struct Desk {
-    id: GroupId,
-    commands: Commands,
-    reads: Reads,
-    /// The jobs and flushes that have not come back.
-    outstanding: usize,
-    /// Replaced to give up the jobs.
-    wanted: Rc<()>,
-}
-
-impl Desk {
-    fn begin_job(&mut self, context: &mut Context, job: impl FnOnce(Wanted) -> Job) {
-        self.outstanding += 1;
-        context.jobs.push((self.id, job(Wanted(Rc::downgrade(&self.wanted)))));
-    }
-
-    fn flush(&mut self, context: &mut Context) {
-        self.outstanding += 1;
-        context.journal.then(self.id, Sequel::Flushed);
-    }
 }
 
 impl Group {
@@ -417,11 +397,5 @@ impl Group {
             applied: 0,
             snapshot: 0,
         }
-    }
-}
-
-impl Desk {
-    fn is_idle(&self) -> bool {
-        self.commands.bytes() + self.reads.bytes() == 0
     }
 }

@@ -11,8 +11,8 @@ use sunstar_base::{Index, Time};
 
 use super::commands::CALL_BYTES;
 use crate::api::error::{Error, Reason};
-use crate::protocol::NEVER;
 use crate::protocol::calls::Done;
+use crate::protocol::deadline::NEVER;
 
 /// The callers of one round, each with its deadline.
 type Readers = Vec<(Time, Done<()>)>;

@@ -3,98 +3,21 @@
 //! A snapshot is of the whole group, at one cut of all lanes. Only one is written at a time, taken here or fetched, and
 //! none is older than the last. A lane forgets or skips entries only once the stored snapshot covers them.
 
-use std::collections::BTreeMap;
-
-use sunstar_base::{Index, NodeId, Time};
+use sunstar_base::Index;
 use sunstar_merge::Cut;
 use sunstar_raft::Input;
 
-use super::Desk;
+use super::desk::Desk;
 use super::lane::{Lane, place_of};
 use super::replica::Replica;
-use super::transfers::{Fetching, Sending};
-use crate::api::error::{Error, Reason};
+use super::state::snapshots::{Writing, log_share};
+use crate::api::error::Reason;
 use crate::parts::Record;
-use crate::protocol::NEVER;
 use crate::protocol::calls::Done;
 use crate::protocol::context::Context;
 use crate::protocol::image::{Header, Image};
 use crate::protocol::jobs::{Job, Report};
 use crate::protocol::machine::Restoring;
-
-/// The least bytes of log between two snapshots, however many groups share the host.
-const LOG_BYTES_MIN: u64 = 16 << 10;
-
-pub(super) struct Snapshots {
-    pub stored: Image,
-    pub writing: Writing,
-    /// The followers that fetch a snapshot from here.
-    pub sendings: BTreeMap<NodeId, Sending>,
-    /// Bytes of the entries applied since the last snapshot began.
-    log_bytes: u64,
-    /// Whether the stored snapshot could not be read. The state in memory is sound, so a new one mends it.
-    is_unreadable: bool,
-    /// After a failure, no snapshot is written before then unless a caller asks.
-    pub retry_at: Time,
-    /// The callers, each with the place in the merged order that its snapshot must reach.
-    waiters: Vec<(Index, Done<()>)>,
-}
-
-pub(super) enum Writing {
-    Nothing,
-    /// With the bytes of log that it covers.
-    Saving(u64),
-    Fetching(Fetching),
-    /// A fetch was given up, and its job has not ended yet.
-    Abandoned,
-}
-
-impl Snapshots {
-    pub(super) fn new(stored: Image) -> Self {
-        Self {
-            stored,
-            writing: Writing::Nothing,
-            sendings: BTreeMap::new(),
-            log_bytes: 0,
-            is_unreadable: false,
-            retry_at: Time(0),
-            waiters: Vec::new(),
-        }
-    }
-
-    pub(super) fn count_applied(&mut self, bytes: usize) {
-        self.log_bytes += bytes as u64;
-    }
-
-    /// Waiting for a log of the snapshot's size bounds the bytes written for each byte of commands.
-    fn is_due(&self, context: &Context) -> bool {
-        self.is_unreadable || self.log_bytes >= log_share(context).max(self.stored.bytes)
-    }
-
-    pub(super) fn deadline(&self, context: &Context) -> Time {
-        let own = match &self.writing {
-            Writing::Nothing if self.is_due(context) => self.retry_at,
-            Writing::Fetching(fetching) => fetching.deadline(),
-            _ => NEVER,
-        };
-        self.sendings.values().map(Sending::deadline).fold(own, Time::min)
-    }
-
-    pub(super) fn close(mut self, reason: &Reason) {
-        self.fail_waiters(reason);
-    }
-
-    fn fail_waiters(&mut self, reason: &Reason) {
-        for (_, done) in self.waiters.drain(..) {
-            done(Err(Error::Unknown(reason.clone())));
-        }
-    }
-}
-
-fn log_share(context: &Context) -> u64 {
-    let share = context.config.log_bytes / context.group_count.max(1) as u64;
-    share.max(LOG_BYTES_MIN.min(context.config.log_bytes)).max(1)
-}
 
 impl Replica {
     pub(super) fn want_snapshot(&mut self, done: Done<()>) {

@@ -15,15 +15,15 @@ use std::collections::BTreeSet;
 use sunstar_base::{NodeId, Term, Time};
 use sunstar_raft::{Configuration, Doubt, Input};
 
-use super::Desk;
 use super::commands::Reply;
+use super::desk::Desk;
 use super::lane::Lane;
 use super::replica::Replica;
+use super::state::steering::Waiter;
 use crate::api::error::{Error, Reason};
 use crate::api::members::Members;
-use crate::protocol::NEVER;
-use crate::protocol::calls::Done;
 use crate::protocol::context::Context;
+use crate::protocol::deadline::NEVER;
 use crate::protocol::frame::{Description, Note, Sender};
 use crate::protocol::roster::{Change, Roster, configuration};
 
@@ -32,72 +32,6 @@ const HANDOVER_LAG_MAX: u64 = 64;
 
 /// Election timeouts between two ticks of a removed server's lane.
 const REST_TIMEOUTS: u64 = 60;
-
-#[expect(clippy::struct_excessive_bools, reason = "they change independently")]
-pub(super) struct Steering {
-    /// Whether every lane has the roster's members and no others. Nothing need be looked at until that changes.
-    is_settled: bool,
-    /// What another member said, as long as it is not older than the roster here.
-    told: Option<Description>,
-    /// Whether the roster here has ever listed this host. A joiner replays rosters from before its time.
-    was_listed: bool,
-    is_removed: bool,
-    /// Whether a call has failed in a way that an unnoticed removal would explain.
-    has_doubts: bool,
-    /// Before then the others are not asked again.
-    ask_at: Time,
-    /// Before then no further stranger is told how the group stands.
-    enlighten_at: Time,
-    waiters: Vec<Waiter>,
-}
-
-/// A caller whose change is in the roster, and not complete.
-struct Waiter {
-    change: Change,
-    /// The first roster that has it.
-    generation: u64,
-    /// Only a change of leader has one. New members may take hours to catch up.
-    deadline: Time,
-    done: Done<()>,
-}
-
-impl Steering {
-    pub(super) fn new(context: &Context) -> Self {
-        Self {
-            is_settled: false,
-            told: None,
-            was_listed: false,
-            is_removed: false,
-            has_doubts: false,
-            ask_at: context.after_timeouts(1),
-            enlighten_at: context.now,
-            waiters: Vec::new(),
-        }
-    }
-
-    pub(super) fn unsettle(&mut self) {
-        self.is_settled = false;
-    }
-
-    pub(super) fn doubt_membership(&mut self) {
-        self.has_doubts = true;
-    }
-
-    pub(super) fn is_removed(&self) -> bool {
-        self.is_removed
-    }
-
-    /// Whether another member has said that the change to the newest roster is complete.
-    fn is_told_complete(&self) -> bool {
-        self.told.as_ref().is_some_and(|told| told.is_complete)
-    }
-
-    pub(super) fn close(self, reason: &Reason) {
-        for waiter in self.waiters {
-            (waiter.done)(Err(Error::Unknown(reason.clone())));
-        }
-    }
-}
 
 impl Replica {
     pub(super) fn apply_change(

@@ -6,59 +6,23 @@
 //! The follower pulls, so it sets the pace, and a lost frame costs only a repeated fetch. Raft repeats the offer until
 //! the follower has caught up, so either side may give a transfer up without a word.
 
-use sunstar_base::{Index, NodeId, Time};
-use sunstar_merge::Cut;
+use sunstar_base::{Index, NodeId};
 use sunstar_raft::Input;
 
-use super::Desk;
+use super::desk::Desk;
 use super::replica::Replica;
-use super::snapshots::Writing;
+use super::state::snapshots::Writing;
+use super::state::transfers::{Fetching, Sending};
 use crate::api::error::Reason;
 use crate::parts::CHUNK_BYTES_MAX;
-use crate::protocol::NEVER;
 use crate::protocol::context::Context;
+use crate::protocol::deadline::NEVER;
 use crate::protocol::frame::Word;
 use crate::protocol::image::Header;
 use crate::protocol::jobs::{Job, Pipe};
 
 /// Election timeouts without a word from the other side, after which a transfer is given up.
 const SILENCE_TIMEOUTS: u64 = 10;
-
-pub(super) struct Fetching {
-    from: NodeId,
-    transfer: u64,
-    /// The chunk that comes next, and whether it was the last.
-    sequence: u64,
-    is_whole: bool,
-    /// To the job, which begins with the header.
-    pipe: Option<Pipe>,
-    /// While the next chunk is asked for: when to ask again, and when to give up.
-    asked: Option<(Time, Time)>,
-}
-
-pub(super) struct Sending {
-    transfer: u64,
-    /// That of the snapshot, or of an older one.
-    pub cut: Cut,
-    pipe: Pipe,
-    /// The chunks sent, and the last of them, in case it is asked for again.
-    count: u64,
-    last: Vec<u8>,
-    is_next_wanted: bool,
-    ends_at: Time,
-}
-
-impl Fetching {
-    pub(super) fn deadline(&self) -> Time {
-        self.asked.map_or(NEVER, |(again_at, _)| again_at)
-    }
-}
-
-impl Sending {
-    pub(super) fn deadline(&self) -> Time {
-        self.ends_at
-    }
-}
 
 impl Replica {
     pub(super) fn offer_snapshot(&self, context: &mut Context, at: usize, to: NodeId) {

@@ -1,0 +1,38 @@
+//! A server's waiting calls and its jobs.
+
+use std::rc::Rc;
+
+use sunstar_base::GroupId;
+
+use super::commands::Commands;
+use super::reads::Reads;
+use crate::protocol::context::Context;
+use crate::protocol::jobs::{Job, Wanted};
+use crate::protocol::journal::Sequel;
+
+/// What a group has in every stage.
+pub(super) struct Desk {
+    pub id: GroupId,
+    pub commands: Commands,
+    pub reads: Reads,
+    /// The jobs and flushes that have not come back.
+    pub outstanding: usize,
+    /// Replaced to give up the jobs.
+    pub wanted: Rc<()>,
+}
+
+impl Desk {
+    pub(super) fn begin_job(&mut self, context: &mut Context, job: impl FnOnce(Wanted) -> Job) {
+        self.outstanding += 1;
+        context.jobs.push((self.id, job(Wanted(Rc::downgrade(&self.wanted)))));
+    }
+
+    pub(super) fn flush(&mut self, context: &mut Context) {
+        self.outstanding += 1;
+        context.journal.then(self.id, Sequel::Flushed);
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.commands.bytes() + self.reads.bytes() == 0
+    }
+}

@@ -1,0 +1,86 @@
+//! A replica's stored snapshot, and the work on the next one.
+
+use std::collections::BTreeMap;
+
+use sunstar_base::{Index, NodeId, Time};
+
+use super::transfers::{Fetching, Sending};
+use crate::api::error::{Error, Reason};
+use crate::protocol::calls::Done;
+use crate::protocol::context::Context;
+use crate::protocol::deadline::NEVER;
+use crate::protocol::image::Image;
+
+/// The least bytes of log between two snapshots, however many groups share the host.
+const LOG_BYTES_MIN: u64 = 16 << 10;
+
+pub(crate) struct Snapshots {
+    pub stored: Image,
+    pub writing: Writing,
+    /// The followers that fetch a snapshot from here.
+    pub sendings: BTreeMap<NodeId, Sending>,
+    /// Bytes of the entries applied since the last snapshot began.
+    pub log_bytes: u64,
+    /// Whether the stored snapshot could not be read. The state in memory is sound, so a new one mends it.
+    pub is_unreadable: bool,
+    /// After a failure, no snapshot is written before then unless a caller asks.
+    pub retry_at: Time,
+    /// The callers, each with the place in the merged order that its snapshot must reach.
+    pub waiters: Vec<(Index, Done<()>)>,
+}
+
+pub(crate) enum Writing {
+    Nothing,
+    /// With the bytes of log that it covers.
+    Saving(u64),
+    Fetching(Fetching),
+    /// A fetch was given up, and its job has not ended yet.
+    Abandoned,
+}
+
+impl Snapshots {
+    pub(crate) fn new(stored: Image) -> Self {
+        Self {
+            stored,
+            writing: Writing::Nothing,
+            sendings: BTreeMap::new(),
+            log_bytes: 0,
+            is_unreadable: false,
+            retry_at: Time(0),
+            waiters: Vec::new(),
+        }
+    }
+
+    pub(crate) fn count_applied(&mut self, bytes: usize) {
+        self.log_bytes += bytes as u64;
+    }
+
+    /// Waiting for a log of the snapshot's size bounds the bytes written for each byte of commands.
+    pub(crate) fn is_due(&self, context: &Context) -> bool {
+        self.is_unreadable || self.log_bytes >= log_share(context).max(self.stored.bytes)
+    }
+
+    pub(crate) fn deadline(&self, context: &Context) -> Time {
+        let own = match &self.writing {
+            Writing::Nothing if self.is_due(context) => self.retry_at,
+            Writing::Fetching(fetching) => fetching.deadline(),
+            _ => NEVER,
+        };
+        self.sendings.values().map(Sending::deadline).fold(own, Time::min)
+    }
+
+    pub(crate) fn close(mut self, reason: &Reason) {
+        self.fail_waiters(reason);
+    }
+
+    pub(crate) fn fail_waiters(&mut self, reason: &Reason) {
+        for (_, done) in self.waiters.drain(..) {
+            done(Err(Error::Unknown(reason.clone())));
+        }
+    }
+}
+
+pub(crate) fn log_share(context: &Context) -> u64 {
+    let share = context.config.log_bytes / context.group_count.max(1) as u64;
+    share.max(LOG_BYTES_MIN.min(context.config.log_bytes)).max(1)
+}
