@@ -42,8 +42,9 @@ pub mod testing;
 mod tests;
 
 pub use api::config::{COMMAND_BYTES_MAX, GroupConfig, HostConfig};
+pub use api::disk_machine::{DiskStateMachine, OnDisk, RecordReader, RecordWriter, SnapshotId};
 pub use api::error::{ConfigError, Error, Reason};
-pub use api::machine::{BoxError, Position, StateMachine};
+pub use api::machine::{BoxError, MemberChange, Position, Replicated, StateMachine};
 pub use api::members::{Address, Members};
 pub use api::status::{LaneStatus, Phase, Status};
 pub use driver::handle::{Handle, HostHandle};

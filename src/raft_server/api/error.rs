@@ -96,6 +96,12 @@ pub enum Reason {
     /// [`StateMachine::restore`](crate::StateMachine::restore) returned this error.
     #[error("the state machine cannot read a snapshot: {0}")]
     Restore(String),
+    /// A [`DiskStateMachine`](crate::DiskStateMachine) has failed, or does not belong to this host's log.
+    #[error("the state machine cannot be used: {0}")]
+    Machine(String),
+    /// A query has panicked with this message, which fails only its call. Or the host has, which ends it.
+    #[error("a panic: {0}")]
+    Panicked(String),
     /// An entry or a snapshot of a later version of this library.
     #[error("the group's data cannot be read ({0}): upgrade this program")]
     Unreadable(String),
@@ -227,4 +233,10 @@ pub enum ConfigError {
         /// What it must be.
         rule: &'static str,
     },
+}
+
+impl From<StorageError> for Reason {
+    fn from(error: StorageError) -> Self {
+        Self::Storage(error)
+    }
 }

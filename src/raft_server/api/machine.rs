@@ -2,6 +2,8 @@
 
 use sunstar_base::WallTime;
 
+use super::members::Members;
+
 /// Any error of a state machine's own.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -33,6 +35,46 @@ pub trait StateMachine: 'static {
     /// # Errors
     /// If the record cannot be understood. The server then stops with [`Reason::Restore`](crate::Reason::Restore).
     fn restore(&mut self, record: &[u8]) -> Result<(), BoxError>;
+
+    /// Can veto a change of the members, also the admission of a joiner. The leader asks before it logs the change, and
+    /// after it has applied all earlier ones. Only the leader asks, so the answer need not be deterministic.
+    ///
+    /// # Errors
+    /// Why the change must not happen. Its caller gets [`Reason::Vetoed`](crate::Reason::Vetoed).
+    fn check_members(&self, _change: &MemberChange) -> Result<(), BoxError> {
+        Ok(())
+    }
+
+    /// Sees a change of the members, at the same place among the commands on every member. It may change the state, under
+    /// the rules of [`apply`](Self::apply). The votes move to the new members afterwards.
+    fn members_changed(&mut self, _change: &MemberChange) {}
+}
+
+/// What a server can hold: any [`StateMachine`], or a machine [`OnDisk`](crate::OnDisk). You do not implement it.
+#[expect(private_bounds, reason = "the server knows how to run only these two kinds")]
+pub trait Replicated: Sealed + 'static {
+    /// What a command returns.
+    type Output: 'static;
+}
+
+pub(super) trait Sealed {}
+
+impl<M: StateMachine> Sealed for M {}
+
+impl<M: StateMachine> Replicated for M {
+    type Output = M::Output;
+}
+
+/// One change of a group's members.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemberChange {
+    /// The members before it.
+    pub old: Members,
+    /// The members after it.
+    pub new: Members,
+    /// Rises with each change of the group, with gaps.
+    pub version: u64,
 }
 
 /// Where a command stands in its group's history. It is the same on every member.

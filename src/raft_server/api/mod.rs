@@ -1,6 +1,7 @@
 //! The plain types that callers pass and get back.
 
 pub(crate) mod config;
+pub(crate) mod disk_machine;
 pub(crate) mod error;
 pub(crate) mod machine;
 pub(crate) mod members;

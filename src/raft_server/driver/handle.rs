@@ -1,20 +1,22 @@
 //! The calls of a host and of its servers, for other threads and runtimes.
 
-use std::convert::identity;
 use std::fmt;
 use std::marker::PhantomData;
 
 use sunstar_base::{GroupId, NodeId};
 
 use super::host::Host;
+use super::hosted::Hosted;
 use super::inlet::{Pending, Remote};
 use super::server::Server;
 use crate::api::config::GroupConfig;
+use crate::api::disk_machine::{DiskStateMachine, OnDisk};
 use crate::api::error::{Error, Reason};
-use crate::api::machine::StateMachine;
+use crate::api::machine::{BoxError, Replicated, StateMachine};
 use crate::api::members::{Address, Members};
 use crate::api::status::Status;
 use crate::protocol::calls::{Call, Done, Request, ending};
+use crate::protocol::panics::isolate;
 use crate::protocol::roster::Change;
 
 /// A [`Host`] for any thread. Clones are cheap, and dropping them stops nothing.
@@ -41,7 +43,7 @@ impl Host {
     }
 }
 
-impl<M: StateMachine> Server<M> {
+impl<M: Replicated> Server<M> {
     /// Returns a handle for other threads.
     pub fn handle(&self) -> Handle<M> {
         let (host, group, number) = (self.host().handle(), self.group(), self.number());
@@ -61,10 +63,28 @@ impl HostHandle {
         config: GroupConfig,
         make_empty: impl Fn() -> M + Send + 'static,
     ) -> Pending<Handle<M>> {
+        self.start_hosted(config, || Ok(Hosted::in_memory(make_empty)))
+    }
+
+    /// See [`Host::start_on_disk`]. `open` runs on the host's thread. If that takes long beside other groups, open the
+    /// machine first and move it in.
+    pub fn start_on_disk<D: DiskStateMachine>(
+        &self,
+        config: GroupConfig,
+        open: impl FnOnce() -> Result<D, BoxError> + Send + 'static,
+    ) -> Pending<Handle<OnDisk<D>>> {
+        self.start_hosted(config, || Hosted::on_disk(isolate(open)?))
+    }
+
+    fn start_hosted<M: Replicated>(
+        &self,
+        config: GroupConfig,
+        open: impl FnOnce() -> Result<Hosted<M>, Reason> + Send + 'static,
+    ) -> Pending<Handle<M>> {
         self.remote.visit(|host, done: Done<Handle<M>>| match host {
             Ok(host) => {
                 let done = |server: Result<Server<M>, Error>| done(server.map(|it| it.handle()));
-                host.start_then(config, make_empty, identity, Box::new(done));
+                host.start_then(config, open(), Box::new(done));
             }
             Err(reason) => done(Err(Error::Rejected(reason))),
         })
@@ -85,8 +105,11 @@ impl HostHandle {
         make_empty: impl Fn() -> M + Send + 'static,
         query: impl FnOnce(M) -> R + Send + 'static,
     ) -> Pending<R> {
+        let query = |state| isolate(|| query(state)).map_err(Error::Rejected);
         self.remote.visit(move |host, done: Done<R>| match host {
-            Ok(host) => host.salvage_then(group, make_empty, Box::new(|it| done(it.map(query)))),
+            Ok(host) => {
+                host.salvage_then(group, make_empty, Box::new(|it| done(it.and_then(query))))
+            }
             Err(reason) => done(Err(Error::Rejected(reason))),
         })
     }
@@ -100,7 +123,7 @@ impl HostHandle {
     }
 }
 
-impl<M: StateMachine> Handle<M> {
+impl<M: Replicated> Handle<M> {
     /// The group's ID.
     pub fn group(&self) -> GroupId {
         self.group
@@ -138,7 +161,7 @@ impl<M: StateMachine> Handle<M> {
             Ok(server) => {
                 let reader = server.clone();
                 let read = move |passed: Result<(), Error>| {
-                    done(passed.map(|()| reader.read_stale(query)));
+                    done(passed.and_then(|()| reader.query(query)));
                 };
                 server.call(Call::Barrier(Box::new(read)));
             }
@@ -157,7 +180,7 @@ impl<M: StateMachine> Handle<M> {
         query: impl FnOnce(&M) -> R + Send + 'static,
     ) -> Pending<R> {
         self.visit(|server, done| {
-            done(server.map(|it| it.read_stale(query)).map_err(Error::Rejected));
+            done(server.map_err(Error::Rejected).and_then(|it| it.query(query)));
         })
     }
 

@@ -8,12 +8,12 @@ use std::rc::Rc;
 
 use sunstar_base::{GroupId, NodeId};
 
+use super::hosted::Hosted;
 use super::inlet::Remote;
 use super::mailbox::{Mailbox, ask};
 use crate::api::error::{Error, Reason};
 use crate::api::machine::StateMachine;
 use crate::protocol::calls::{Done, Request};
-use crate::protocol::machine::Hosted;
 
 /// The servers of one core, which share a log, connections and a failure detector.
 ///
@@ -90,8 +90,7 @@ impl Host {
         make_empty: impl Fn() -> M + 'static,
         done: Done<M>,
     ) {
-        let (state, stand_in) = (Rc::new(RefCell::new(make_empty())), make_empty());
-        let machine = Rc::new(Hosted { state: state.clone(), make_empty });
+        let (stand_in, Hosted { state, machine }) = (make_empty(), Hosted::in_memory(make_empty));
         let salvaged =
             move |result: Result<(), Error>| done(result.map(|()| state.replace(stand_in)));
         self.mailbox().push(Request::Salvage(group, machine, Box::new(salvaged)));

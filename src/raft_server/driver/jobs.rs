@@ -3,119 +3,198 @@
 use std::future::poll_fn;
 use std::rc::Rc;
 
-use sunstar_base::{GroupId, Term};
+use sunstar_base::{GroupId, Index, Term};
 
+use super::records::Pacer;
+use crate::api::disk_machine::SnapshotId;
 use crate::api::error::Reason;
 use crate::parts::{SnapshotReader, SnapshotWriter, Storage, StorageError, StoredLog};
-use crate::protocol::image::{Header, Image, Packer, Unpacker};
-use crate::protocol::jobs::{Job, Pipe, Report, Wanted};
-use crate::protocol::machine::{Machine, Records, Restoring};
+use crate::protocol::image::{Contents, Header, Image};
+use crate::protocol::jobs::{Job, Loaded, Pipe, Report, Wanted};
+use crate::protocol::machine::{Machine, Sink, Source};
 
-impl From<StorageError> for Reason {
-    fn from(error: StorageError) -> Self {
-        Self::Storage(error)
-    }
+/// Does one job of one group.
+pub(super) struct Worker<'a, S> {
+    pub storage: &'a S,
+    pub pacer: &'a Pacer<'a>,
+    pub group: GroupId,
 }
 
-pub(super) async fn perform(storage: &impl Storage, group: GroupId, job: Job) -> Report {
-    match job {
-        Job::Load(machine, wanted) => Report::Load(load(storage, group, machine, wanted).await),
-        Job::Save(header, records, wanted) => {
-            Report::Save(save(storage, group, *header, records, wanted).await)
+impl<S: Storage> Worker<'_, S> {
+    pub(super) async fn perform(self, job: Job) -> Report {
+        match job {
+            Job::Load(machine, wanted) => Report::Load(self.load(machine, wanted).await),
+            Job::Save(header, source, wanted) => {
+                Report::Save(self.save(*header, source, wanted).await)
+            }
+            Job::Receive(header, machine, pipe) => {
+                Report::Receive(self.receive(*header, machine, pipe).await)
+            }
+            Job::Send(taken, pipe) => Report::Send(self.send(taken, pipe).await),
+            Job::Remove => {
+                Report::Remove(self.storage.remove_snapshot(self.group).await.map_err(Reason::from))
+            }
         }
-        Job::Receive(header, machine, pipe) => {
-            Report::Receive(receive(storage, group, *header, machine, pipe).await)
+    }
+
+    async fn load(
+        &self,
+        machine: Option<(Rc<dyn Machine>, SnapshotId)>,
+        wanted: Wanted,
+    ) -> Result<Option<Loaded>, Reason> {
+        let Self { storage, group, .. } = *self;
+        let Some(mut reader) = storage.open_snapshot(group).await? else {
+            // A member stores its first snapshot before it takes part in anything.
+            let is_used =
+                |log: StoredLog| log.hard_state.term > Term::ZERO || !log.entries.is_empty();
+            let is_lost = storage.read_log(group).await?.is_some_and(is_used);
+            return if is_lost {
+                Err(damaged("snapshot", group, "it is missing"))
+            } else {
+                Ok(None)
+            };
+        };
+        let first =
+            reader.read().await?.ok_or_else(|| damaged("snapshot", group, "it is empty"))?;
+        let (header, mut bytes) = (Header::decode(&first)?, first.len() as u64);
+        if header.cut.newest.base() != group {
+            return Err(damaged("snapshot", group, "it is another group's"));
         }
-        Job::Send(pipe) => Report::Send(send(storage, group, pipe).await),
-        Job::Remove => Report::Remove(storage.remove_snapshot(group).await.map_err(Reason::from)),
+        let mut logs = Vec::new();
+        if header.contents == Contents::Tombstone {
+            return Ok(Some((Image { header, bytes }, logs)));
+        }
+        for log in header.charter.logs(group) {
+            logs.push(
+                storage.read_log(log).await?.ok_or_else(|| damaged("log", log, "it is missing"))?,
+            );
+        }
+        if let Some((machine, id)) = machine
+            && needs_records(&header, machine.stored())?
+        {
+            let get = async || {
+                wanted.check()?;
+                Ok(reader.read().await?.inspect(|chunk| bytes += chunk.len() as u64))
+            };
+            let mut sink = machine.begin_restore(id);
+            self.pacer.unpack(get, &mut *sink, header.commands).await?;
+            sink.install();
+            if machine.stored().is_some() {
+                return Ok(Some((self.note_in_machine(header).await?, logs)));
+            }
+        }
+        Ok(Some((Image { header, bytes }, logs)))
     }
-}
 
-async fn load(
-    storage: &impl Storage,
-    group: GroupId,
-    machine: Rc<dyn Machine>,
-    wanted: Wanted,
-) -> Result<Option<(Image, Vec<StoredLog>)>, Reason> {
-    let Some(mut reader) = storage.open_snapshot(group).await? else {
-        // A member stores its first snapshot before it takes part in anything.
-        let is_used = |log: StoredLog| log.hard_state.term > Term::ZERO || !log.entries.is_empty();
-        let is_lost = storage.read_log(group).await?.is_some_and(is_used);
-        return if is_lost { Err(damaged("snapshot", group, "it is missing")) } else { Ok(None) };
-    };
-    let first = reader.read().await?.ok_or_else(|| damaged("snapshot", group, "it is empty"))?;
-    let (header, mut bytes) = (Header::decode(&first)?, first.len() as u64);
-    if header.cut.newest.base() != group {
-        return Err(damaged("snapshot", group, "it is another group's"));
+    async fn save(
+        &self,
+        header: Header,
+        mut source: Box<dyn Source>,
+        wanted: Wanted,
+    ) -> Result<Image, Reason> {
+        if header.contents == Contents::InMachine {
+            // The sync has begun, and its error must not get lost behind one of the storage.
+            self.pacer.take(source.read()).await?;
+            return self.note_in_machine(header).await;
+        }
+        let (mut writer, mut bytes) = (self.storage.create_snapshot(self.group).await?, 0);
+        let put = async |chunk: Vec<u8>| {
+            wanted.check()?;
+            bytes += chunk.len() as u64;
+            Ok(writer.write(&chunk).await?)
+        };
+        self.pacer.pack(vec![header.encode()], source, put).await?;
+        writer.commit().await?;
+        Ok(Image { header, bytes })
     }
-    let mut unpacker = Unpacker::new(machine.begin_restore());
-    while let Some(chunk) = reader.read().await? {
-        wanted.check()?;
-        unpacker.feed(&chunk)?;
-        bytes += chunk.len() as u64;
-    }
-    let mut logs = Vec::new();
-    for log in header.charter.logs(group) {
-        logs.push(
-            storage.read_log(log).await?.ok_or_else(|| damaged("log", log, "it is missing"))?,
-        );
-    }
-    unpacker.finish()?.install();
-    Ok(Some((Image { header, bytes }, logs)))
-}
 
-async fn save(
-    storage: &impl Storage,
-    group: GroupId,
-    header: Header,
-    records: Records,
-    wanted: Wanted,
-) -> Result<Image, Reason> {
-    let mut writer = storage.create_snapshot(group).await?;
-    let (mut packer, mut chunk, mut bytes) = (Packer::new(records), header.encode(), 0);
-    loop {
-        wanted.check()?;
+    async fn receive(
+        &self,
+        header: Header,
+        (machine, id): (Rc<dyn Machine>, SnapshotId),
+        pipe: Pipe,
+    ) -> Result<(Image, Box<dyn Sink>), Reason> {
+        let mut copy =
+            if machine.stored().is_none() { Some(self.begin(&header).await?) } else { None };
+        let get = async || {
+            let chunk = poll_fn(|context| pipe.poll_pop(context)).await?;
+            if chunk.is_empty() {
+                return Ok(None);
+            }
+            if let Some((writer, bytes)) = &mut copy {
+                *bytes += chunk.len() as u64;
+                writer.write(&chunk).await?;
+            }
+            Ok(Some(chunk))
+        };
+        let mut sink = machine.begin_restore(id);
+        // A snapshot that the machine cannot read must not replace one that it can.
+        self.pacer.unpack(get, &mut *sink, header.commands_in_records()).await?;
+        let Some((writer, bytes)) = copy else {
+            return Ok((self.note_in_machine(header).await?, sink));
+        };
+        writer.commit().await?;
+        Ok((Image { header, bytes }, sink))
+    }
+
+    async fn send(
+        &self,
+        taken: Option<(Box<Header>, Box<dyn Source>)>,
+        pipe: Pipe,
+    ) -> Result<(), Reason> {
+        let put = async |chunk| {
+            pipe.push(chunk);
+            poll_fn(|context| pipe.poll_room(context)).await
+        };
+        if let Some((header, source)) = taken {
+            self.pacer.pack(vec![header.encode()], source, put).await?;
+        } else {
+            let reader = self.storage.open_snapshot(self.group).await?;
+            let mut reader =
+                reader.ok_or_else(|| damaged("snapshot", self.group, "it is missing"))?;
+            while let Some(chunk) = reader.read().await? {
+                put(chunk).await?;
+            }
+        }
+        pipe.push(Vec::new());
+        Ok(())
+    }
+
+    /// Stores a header alone, for a state that its machine has made durable.
+    async fn note_in_machine(&self, header: Header) -> Result<Image, Reason> {
+        let header = Header { contents: Contents::InMachine, ..header };
+        let (writer, bytes) = self.begin(&header).await?;
+        writer.commit().await?;
+        Ok(Image { header, bytes })
+    }
+
+    /// Begins a snapshot with its header. Returns the writer, and the bytes written.
+    async fn begin(&self, header: &Header) -> Result<(S::Writer, u64), Reason> {
+        let (mut writer, chunk) =
+            (self.storage.create_snapshot(self.group).await?, header.encode());
         writer.write(&chunk).await?;
-        bytes += chunk.len() as u64;
-        if !packer.fill(&mut chunk) {
-            break;
-        }
+        Ok((writer, chunk.len() as u64))
     }
-    writer.commit().await?;
-    Ok(Image { header, bytes })
 }
 
-async fn receive(
-    storage: &impl Storage,
-    group: GroupId,
-    header: Header,
-    machine: Box<dyn Restoring>,
-    pipe: Pipe,
-) -> Result<(Image, Box<dyn Restoring>), Reason> {
-    let mut writer = storage.create_snapshot(group).await?;
-    let (mut unpacker, mut chunk, mut bytes) = (Unpacker::new(machine), header.encode(), 0);
-    while !chunk.is_empty() {
-        writer.write(&chunk).await?;
-        bytes += chunk.len() as u64;
-        chunk = poll_fn(|context| pipe.poll_pop(context)).await?;
-        unpacker.feed(&chunk)?;
+/// Whether a machine that has `stored` so many commands must be restored from the stored snapshot.
+fn needs_records(header: &Header, stored: Option<u64>) -> Result<bool, Reason> {
+    let is_in_machine = header.contents == Contents::InMachine;
+    let has_records = !is_in_machine && header.cut.index > Index::ZERO;
+    match stored {
+        None if is_in_machine => Err(Reason::Machine(
+            "the group's state is in a machine on disk: use start_on_disk".to_owned(),
+        )),
+        None => Ok(true),
+        // The snapshot was imported, or a machine in memory took it. A crash may have followed its first load.
+        Some(count) if has_records && [0, header.commands].contains(&count) => Ok(true),
+        Some(count) if !has_records && count >= header.commands => Ok(false),
+        Some(count) => Err(Reason::Machine(format!(
+            "it has applied {count} commands, but this host's log goes on after {}. Open the right data, or empty both \
+             the machine and the host's copy of the group, and the other members restore them",
+            header.commands
+        ))),
     }
-    // A snapshot that the machine cannot read must not replace one that it can.
-    let machine = unpacker.finish()?;
-    writer.commit().await?;
-    Ok((Image { header, bytes }, machine))
-}
-
-async fn send(storage: &impl Storage, group: GroupId, pipe: Pipe) -> Result<(), Reason> {
-    let reader = storage.open_snapshot(group).await?;
-    let mut reader = reader.ok_or_else(|| damaged("snapshot", group, "it is missing"))?;
-    loop {
-        poll_fn(|context| pipe.poll_room(context)).await?;
-        let Some(chunk) = reader.read().await? else { break };
-        pipe.push(chunk);
-    }
-    pipe.push(Vec::new());
-    Ok(())
 }
 
 fn damaged(what: &str, group: GroupId, detail: &str) -> Reason {

@@ -5,9 +5,12 @@
 
 pub(crate) mod handle;
 pub(crate) mod host;
+pub(crate) mod hosted;
 pub(crate) mod inlet;
 mod jobs;
 mod mailbox;
+mod on_disk;
+mod records;
 pub(crate) mod server;
 mod starting;
 mod turns;

@@ -10,10 +10,11 @@ use sunstar_base::{GroupId, NodeId};
 use super::host::Host;
 use super::mailbox::{answer, ask};
 use crate::api::error::{Error, Reason};
-use crate::api::machine::StateMachine;
+use crate::api::machine::Replicated;
 use crate::api::members::{Address, Members};
 use crate::api::status::Status;
 use crate::protocol::calls::{Call, Done, Request};
+use crate::protocol::panics::isolate;
 use crate::protocol::roster::Change;
 
 /// One member of a group. Every call works on every member, whether or not it leads.
@@ -34,7 +35,7 @@ struct Shared<M> {
     ended: Rc<OnceCell<Reason>>,
 }
 
-impl<M: StateMachine> Server<M> {
+impl<M: Replicated> Server<M> {
     pub(super) fn new(
         host: &Host,
         group: GroupId,
@@ -88,13 +89,13 @@ impl<M: StateMachine> Server<M> {
     /// written to the log.
     ///
     /// # Errors
-    /// If no majority confirms the leader in time. A read can always be repeated.
+    /// If no majority confirms the leader in time, or `query` panics. A read can always be repeated.
     pub fn read<R, F: FnOnce(&M) -> R>(
         &self,
         query: F,
     ) -> impl Future<Output = Result<R, Error>> + use<M, R, F> {
         let (barrier, server) = (self.read_barrier(), self.clone());
-        async move { barrier.await.map(|()| server.read_stale(query)) }
+        async move { barrier.await.and_then(|()| server.query(query)) }
     }
 
     /// Waits until this member has applied every command that was answered, on any member, before this call.
@@ -108,7 +109,7 @@ impl<M: StateMachine> Server<M> {
     /// Reads this member's state as it is, without asking anybody. It may lack commands that were answered.
     ///
     /// # Panics
-    /// If it is called from within this server's [`StateMachine::apply`].
+    /// If it is called from within this server's [`StateMachine::apply`](crate::StateMachine::apply).
     pub fn read_stale<R>(&self, query: impl FnOnce(&M) -> R) -> R {
         query(&self.0.state.borrow())
     }
@@ -193,7 +194,8 @@ impl<M: StateMachine> Server<M> {
         self.change(Change::Leader(lane, to))
     }
 
-    /// Stores a snapshot of this member's state, and frees the log before it. Servers also do that by themselves.
+    /// Stores a snapshot of this member's state, and frees the log before it. Servers also do that by themselves. A
+    /// machine on disk only syncs.
     ///
     /// # Errors
     /// If the storage fails. The server then goes on with the snapshot before.
@@ -228,6 +230,10 @@ impl<M: StateMachine> Server<M> {
 
     fn change(&self, change: Change) -> impl Future<Output = Result<(), Error>> + use<M> {
         ask(|done| self.call(Call::Change(change, done)))
+    }
+
+    pub(super) fn query<R>(&self, query: impl FnOnce(&M) -> R) -> Result<R, Error> {
+        isolate(|| self.read_stale(query)).map_err(Error::Rejected)
     }
 
     pub(super) fn watch(&self, done: Done<()>) {

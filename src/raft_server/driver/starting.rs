@@ -1,19 +1,18 @@
 //! Starts a host's servers, and finds them again for their handles.
 
-use std::cell::RefCell;
-use std::convert::identity;
 use std::rc::Rc;
 
 use sunstar_base::GroupId;
 
 use super::host::{Host, Registered};
+use super::hosted::Hosted;
 use super::mailbox::ask;
 use super::server::Server;
 use crate::api::config::GroupConfig;
+use crate::api::disk_machine::{DiskStateMachine, OnDisk};
 use crate::api::error::{Error, Reason};
-use crate::api::machine::StateMachine;
+use crate::api::machine::{Replicated, StateMachine};
 use crate::protocol::calls::{Done, Request, Start};
-use crate::protocol::machine::{Hosted, Machine};
 
 impl Host {
     /// Starts this host's server of a group. `make_empty` makes a state machine without contents, now and for each
@@ -29,32 +28,40 @@ impl Host {
         config: GroupConfig,
         make_empty: F,
     ) -> impl Future<Output = Result<Server<M>, Error>> + use<M, F> {
-        ask(|done| self.start_then(config, make_empty, identity, done))
+        self.start_hosted(config, Ok(Hosted::in_memory(make_empty)))
     }
 
-    /// As [`Self::start`], but the protocol gets what `wrap` makes of the machine.
-    pub(crate) async fn start_wrapped<M: StateMachine>(
+    /// As [`start`](Self::start), for a machine that stores its own state.
+    ///
+    /// # Errors
+    /// Also if the machine lacks commands whose log is freed, or has commands although this host has no log of the group.
+    pub fn start_on_disk<D: DiskStateMachine>(
         &self,
         config: GroupConfig,
-        make_empty: impl Fn() -> M + 'static,
-        wrap: impl FnOnce(Rc<dyn Machine>) -> Rc<dyn Machine>,
-    ) -> Result<Server<M>, Error> {
-        ask(|done| self.start_then(config, make_empty, wrap, done)).await
+        machine: D,
+    ) -> impl Future<Output = Result<Server<OnDisk<D>>, Error>> + use<D> {
+        self.start_hosted(config, Hosted::on_disk(Ok(machine)))
     }
 
-    pub(super) fn start_then<M: StateMachine>(
+    pub(crate) fn start_hosted<M: Replicated>(
         &self,
         config: GroupConfig,
-        make_empty: impl Fn() -> M + 'static,
-        wrap: impl FnOnce(Rc<dyn Machine>) -> Rc<dyn Machine>,
+        hosted: Result<Hosted<M>, Reason>,
+    ) -> impl Future<Output = Result<Server<M>, Error>> + use<M> {
+        ask(|done| self.start_then(config, hosted, done))
+    }
+
+    pub(super) fn start_then<M: Replicated>(
+        &self,
+        config: GroupConfig,
+        hosted: Result<Hosted<M>, Reason>,
         done: Done<Server<M>>,
     ) {
-        if let Err(error) = config.check() {
-            return done(Err(error.into()));
-        }
-        let (host, group) = (self.clone(), config.group);
-        let (state, ended) = (Rc::new(RefCell::new(make_empty())), Rc::default());
-        let machine = wrap(Rc::new(Hosted { state: state.clone(), make_empty }));
+        let Hosted { state, machine } = match config.check().map_err(Reason::Config).and(hosted) {
+            Ok(hosted) => hosted,
+            Err(reason) => return done(Err(Error::Rejected(reason))),
+        };
+        let (host, group, ended) = (self.clone(), config.group, Rc::default());
         let start = Box::new(Start { config, machine, ended: Rc::clone(&ended) });
         let started = move |result: Result<(), Error>| {
             done(result.map(|()| {
@@ -64,7 +71,7 @@ impl Host {
         self.mailbox().push(Request::Start(start, Box::new(started)));
     }
 
-    fn register<M: StateMachine>(
+    fn register<M: Replicated>(
         &self,
         group: GroupId,
         make: impl FnOnce(u64) -> Server<M>,
@@ -86,7 +93,7 @@ impl Host {
     }
 
     /// The server that a handle means.
-    pub(super) fn server<M: StateMachine>(
+    pub(super) fn server<M: Replicated>(
         &self,
         group: GroupId,
         number: u64,

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
@@ -10,7 +11,8 @@ use sunstar_base::{GroupId, Time};
 
 use super::host::Host;
 use super::inlet::Inlet;
-use super::jobs;
+use super::jobs::Worker;
+use super::records::Pacer;
 use crate::api::config::HostConfig;
 use crate::api::error::{Error, Reason};
 use crate::parts::{Clock, FailureDetector, Parts, Storage, StorageError, Transport};
@@ -18,11 +20,15 @@ use crate::protocol::Protocol;
 use crate::protocol::calls::{Request, ending};
 use crate::protocol::deadline::NEVER;
 use crate::protocol::jobs::{Job, Report};
+use crate::protocol::panics::reason_of;
 
 /// The jobs that load or save at a time. A thousand groups that start together would run out of files.
 const DISK_JOBS_MAX: usize = 8;
 /// The arrivals of one turn, so that a flood cannot keep the turn from ending.
 const ARRIVALS_MAX: usize = 256;
+
+/// A job works on records for the heartbeat interval divided by this, in each turn.
+const SLICES_PER_HEARTBEAT: u32 = 40;
 
 type Task<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
@@ -73,18 +79,30 @@ async fn run<S: Storage, T: Transport, D: FailureDetector, C: Clock>(
     let clock = Rc::new(clock);
     let watched = clock.clone();
     let stopwatch = Box::new(move || watched.now());
+    let now = || clock.now();
+    let pacer = Pacer::new(&now, (config.heartbeat_interval / SLICES_PER_HEARTBEAT).into());
     let mut protocol = Protocol::new(config, Box::new(detector), clock.seed(), stopwatch);
     let mut turns = Turns {
         storage: &storage,
         transport: &mut transport,
         clock: &*clock,
+        pacer: &pacer,
         write: None,
         jobs: Vec::new(),
         waiting_jobs: VecDeque::new(),
         timer: None,
         requests: Vec::new(),
     };
-    let result = poll_fn(|context| turns.poll(context, &mut protocol, &mut attendant)).await;
+    let turn = |context: &mut Context<'_>| {
+        let polled =
+            catch_unwind(AssertUnwindSafe(|| turns.poll(context, &mut protocol, &mut attendant)));
+        polled.unwrap_or_else(|panic| {
+            // Otherwise a later `stopped()` would report a clean stop.
+            attendant.close(&reason_of(&*panic));
+            resume_unwind(panic)
+        })
+    };
+    let result = poll_fn(turn).await;
     drop(turns);
     transport.close().await;
     let closed = storage.close().await;
@@ -103,6 +121,7 @@ struct Turns<'a, S, T, C> {
     storage: &'a S,
     transport: &'a mut T,
     clock: &'a C,
+    pacer: &'a Pacer<'a>,
     write: Option<Task<'a, Result<(), StorageError>>>,
     jobs: Vec<Running<'a>>,
     waiting_jobs: VecDeque<(GroupId, Job)>,
@@ -133,6 +152,10 @@ impl<S: Storage, T: Transport, C: Clock> Turns<'_, S, T, C> {
         // A lease is judged by this time, so it is read after the calls that the lease may answer were made.
         protocol.begin_turn(self.clock.now(), self.clock.wall());
         self.poll_storage(context, protocol)?;
+        if self.pacer.has_paused.get() {
+            // The time of the jobs is not taken from that for commands.
+            protocol.begin_turn(self.clock.now(), self.clock.wall());
+        }
         has_more |= self.poll_transport(context, protocol);
         self.requests.drain(..).for_each(|request| protocol.request(request));
         protocol.finish_turn();
@@ -143,6 +166,7 @@ impl<S: Storage, T: Transport, C: Clock> Turns<'_, S, T, C> {
         if self.begin_work(protocol) {
             has_more |= self.poll_storage(context, protocol)?;
         }
+        has_more |= self.pacer.has_paused.take();
         self.poll_timer(context, if has_more { Time(0) } else { protocol.deadline() });
         Poll::Pending
     }
@@ -161,6 +185,7 @@ impl<S: Storage, T: Transport, C: Clock> Turns<'_, S, T, C> {
             has_completed = true;
         }
         self.jobs.retain_mut(|job| {
+            self.pacer.begin_slice();
             let Poll::Ready(report) = job.task.as_mut().poll(context) else { return true };
             protocol.report(job.group, report);
             has_completed = true;
@@ -182,7 +207,7 @@ impl<S: Storage, T: Transport, C: Clock> Turns<'_, S, T, C> {
 
     /// Returns whether a write or a job has begun, which must be polled once.
     fn begin_work(&mut self, protocol: &mut Protocol) -> bool {
-        let (storage, running) = (self.storage, self.jobs.len());
+        let (storage, pacer, running) = (self.storage, self.pacer, self.jobs.len());
         let records = protocol.take_records();
         let has_records = records.is_some();
         if let Some(records) = records {
@@ -191,11 +216,11 @@ impl<S: Storage, T: Transport, C: Clock> Turns<'_, S, T, C> {
         let begin = |(group, job), is_counted| Running {
             group,
             is_counted,
-            task: Box::pin(jobs::perform(storage, group, job)),
+            task: Box::pin(Worker { storage, pacer, group }.perform(job)),
         };
         for job in protocol.take_jobs() {
             match job.1 {
-                Job::Send(_) | Job::Receive(..) => self.jobs.push(begin(job, false)),
+                Job::Send(..) | Job::Receive(..) => self.jobs.push(begin(job, false)),
                 Job::Load(..) | Job::Save(..) | Job::Remove => self.waiting_jobs.push_back(job),
             }
         }

@@ -14,7 +14,7 @@ pub(crate) enum Malformed {
     Truncated,
     #[error("it has an invalid {0}")]
     Invalid(&'static str),
-    #[error("it has format version {0}, and this program reads {VERSION}")]
+    #[error("it has format version {0}, which this program does not know")]
     Version(u8),
 }
 
@@ -24,7 +24,7 @@ impl From<Malformed> for Reason {
     }
 }
 
-/// The version of all three formats.
+/// The version of frames, and of the headers of plain snapshots.
 pub(super) const VERSION: u8 = 1;
 
 /// Appends fields.

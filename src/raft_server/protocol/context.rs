@@ -9,6 +9,7 @@ use super::journal::Journal;
 use super::outbox::Outbox;
 use super::peers::Peers;
 use crate::api::config::HostConfig;
+use crate::api::disk_machine::SnapshotId;
 use crate::parts::FailureDetector;
 
 /// The least time between two warnings about what other hosts send.
@@ -68,6 +69,10 @@ impl Context {
 
     pub(super) fn node(&self) -> NodeId {
         self.config.node
+    }
+
+    pub(super) fn new_snapshot_id(&mut self) -> SnapshotId {
+        self.random.u64(..).into()
     }
 
     /// Whether this turn has taken so long that messages should go and come before more is applied.

@@ -8,7 +8,8 @@ use std::task::{Context, Poll, Waker};
 use sunstar_base::GroupId;
 
 use super::image::{Header, Image};
-use super::machine::{Machine, Records, Restoring};
+use super::machine::{Machine, Sink, Source};
+use crate::api::disk_machine::SnapshotId;
 use crate::api::error::Reason;
 use crate::parts::StoredLog;
 
@@ -20,21 +21,24 @@ const PIPE_CHUNKS: usize = 2;
 
 /// Each job is answered by the [`Report`] of its name. One that was given up fails with [`Reason::Stopped`].
 pub(crate) enum Job {
-    /// Restores the machine from the group's snapshot, and reads its logs.
-    Load(Rc<dyn Machine>, Wanted),
-    Save(Box<Header>, Records, Wanted),
-    /// Stores the chunks after the header, and restores a new machine from them.
-    Receive(Box<Header>, Box<dyn Restoring>, Pipe),
-    /// Reads the group's snapshot into the pipe.
-    Send(Pipe),
+    /// Reads the header of the group's snapshot, and its logs. Restores the machine, if one is given.
+    Load(Option<(Rc<dyn Machine>, SnapshotId)>, Wanted),
+    Save(Box<Header>, Box<dyn Source>, Wanted),
+    /// Restores the machine from the chunks after the header, and stores what the machine does not.
+    Receive(Box<Header>, (Rc<dyn Machine>, SnapshotId), Pipe),
+    /// Reads a snapshot into the pipe: the one given, or else the stored one.
+    Send(Option<(Box<Header>, Box<dyn Source>)>, Pipe),
     Remove,
 }
 
+/// A group's snapshot and its logs. A tombstone comes without logs.
+pub(crate) type Loaded = (Image, Vec<StoredLog>);
+
 pub(crate) enum Report {
     /// `None` if the storage has nothing of the group.
-    Load(Result<Option<(Image, Vec<StoredLog>)>, Reason>),
+    Load(Result<Option<Loaded>, Reason>),
     Save(Result<Image, Reason>),
-    Receive(Result<(Image, Box<dyn Restoring>), Reason>),
+    Receive(Result<(Image, Box<dyn Sink>), Reason>),
     Send(Result<(), Reason>),
     Remove(Result<(), Reason>),
 }
@@ -94,6 +98,11 @@ impl Pipe {
     pub(super) fn pair() -> (Self, Self) {
         let chunks = Rc::new(RefCell::default());
         (Self(chunks.clone()), Self(chunks))
+    }
+
+    /// Whether the other end is gone, and has left nothing to take.
+    pub(super) fn is_over(&self) -> bool {
+        Rc::strong_count(&self.0) == 1 && self.0.borrow().queue.is_empty()
     }
 
     pub(super) fn has_room(&self) -> bool {

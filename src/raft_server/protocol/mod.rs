@@ -16,6 +16,7 @@ pub(crate) mod jobs;
 mod journal;
 pub(crate) mod machine;
 mod outbox;
+pub(crate) mod panics;
 mod payload;
 mod peers;
 pub(crate) mod roster;

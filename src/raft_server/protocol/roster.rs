@@ -10,6 +10,7 @@ use sunstar_raft::Configuration;
 use super::codec::{Malformed, Put, Reader, length};
 use crate::api::config::Founding;
 use crate::api::error::ConfigError;
+use crate::api::machine::MemberChange;
 use crate::api::members::{Address, Members};
 use crate::api::validation::check_member;
 
@@ -114,15 +115,16 @@ impl Roster {
         })
     }
 
-    /// Carries a change out. `is_in_a_lane` says whose address is still needed.
+    /// Carries a change out. `is_in_a_lane` says whose address is still needed. Returns what the state machine is to see,
+    /// unless the members stay the same.
     pub(super) fn apply(
         &mut self,
         change: &Change,
         lanes: u16,
         is_in_a_lane: impl Fn(NodeId) -> bool,
-    ) -> Result<(), ConfigError> {
+    ) -> Result<Option<MemberChange>, ConfigError> {
         if self.fulfils(change) {
-            return Ok(());
+            return Ok(None);
         }
         let old = self.members.clone();
         let members = match change.clone() {
@@ -148,9 +150,9 @@ impl Roster {
             |&(node, _): &(NodeId, &Address)| members.address(node).is_none() && is_in_a_lane(node);
         self.leavers = self.addresses().filter(leaves).map(|(n, at)| (n, at.clone())).collect();
         self.leaders.retain(|_, node| members.voters.contains_key(node));
-        self.members = members;
+        let old = std::mem::replace(&mut self.members, members.clone());
         self.generation += 1;
-        Ok(())
+        Ok((old != members).then_some(MemberChange { old, new: members, version: self.generation }))
     }
 
     /// Whether the roster says what the change asks for.

@@ -1,8 +1,6 @@
 //! The bytes of frames, entries and snapshots. The golden ones are those of format version 1, which must stay readable.
 
-use std::cell::RefCell;
 use std::fmt::Write;
-use std::rc::Rc;
 
 use expect_test::{expect, expect_file};
 use sunstar_base::{GroupId, Index, NodeId, Term, WallTime};
@@ -11,13 +9,10 @@ use sunstar_raft::{Message, MessageBody};
 
 use super::codec::{Malformed, Put};
 use super::frame::{Description, Frame, Note, Sender, Word};
-use super::image::{Header, Packer, Unpacker};
-use super::machine::Restoring;
+use super::image::{Contents, Header, Packer, Unpacker};
 use super::payload::{Draft, Payload, Ticket};
 use super::roster::{Change, Charter, Roster};
 use crate::api::config::Founding;
-use crate::api::error::Reason;
-use crate::api::machine::BoxError;
 use crate::parts::CHUNK_BYTES_MAX;
 
 const GROUP: GroupId = GroupId(5);
@@ -38,7 +33,7 @@ fn header() -> Header {
     let mut cut = Cut::first(charter().logs(GROUP));
     cut.lanes.get_mut(&GROUP).expect("lane 0").configuration =
         charter().first_configuration().encode();
-    Header { charter: charter(), roster: roster(), commands: 6, cut }
+    Header { charter: charter(), roster: roster(), commands: 6, cut, contents: Contents::PLAIN }
 }
 
 fn notes() -> Vec<Note<'static>> {
@@ -104,29 +99,23 @@ fn hex(bytes: &[u8]) -> String {
     text
 }
 
-/// A machine that keeps the records which it is given.
-struct Kept(Rc<RefCell<Vec<Vec<u8>>>>);
-
-impl Restoring for Kept {
-    fn restore(&mut self, record: &[u8]) -> Result<(), BoxError> {
-        self.0.borrow_mut().push(record.to_vec());
-        Ok(())
-    }
-
-    fn install(self: Box<Self>) {}
-}
-
 fn pack(records: &[Vec<u8>]) -> Vec<Vec<u8>> {
-    let (mut packer, mut chunk) =
-        (Packer::new(Box::new(Vec::from(records).into_iter())), Vec::new());
-    std::iter::from_fn(|| packer.fill(&mut chunk).then(|| chunk.clone())).collect()
+    let (mut packer, mut chunks) = (Packer::default(), Vec::new());
+    for record in records {
+        packer.push(record.clone());
+        chunks.extend(std::iter::from_fn(|| packer.take_full()));
+    }
+    chunks.into_iter().chain(packer.finish()).collect()
 }
 
-fn unpack(chunks: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, Reason> {
-    let records = Rc::new(RefCell::default());
-    let mut unpacker = Unpacker::new(Box::new(Kept(records.clone())));
-    chunks.iter().try_for_each(|chunk| unpacker.feed(chunk))?;
-    unpacker.finish().map(|_| records.take())
+fn unpack(chunks: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, Malformed> {
+    let (mut unpacker, mut records) = (Unpacker::default(), Vec::new());
+    for mut chunk in chunks.iter().map(Vec::as_slice) {
+        while let Some(record) = unpacker.take(&mut chunk)? {
+            records.push(record.into());
+        }
+    }
+    unpacker.finish().map(|()| records)
 }
 
 #[test]
@@ -226,7 +215,7 @@ fn a_later_version_is_named_and_a_later_kind_of_note_is_skipped() {
     frame.put_u32(GROUP.0);
     frame.put_bytes(b"later");
     assert_eq!(Frame::decode(&frame).unwrap().notes.len(), notes().len());
-    (frame[0], header[0]) = (2, 2);
+    (frame[0], header[0]) = (2, 3);
     assert_eq!(Frame::decode(&frame), Err(Malformed::Version(2)));
-    assert!(Header::decode(&header).unwrap_err().to_string().contains("version 2"));
+    assert!(Header::decode(&header).unwrap_err().to_string().contains("version 3"));
 }

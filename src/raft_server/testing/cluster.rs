@@ -14,10 +14,12 @@ use super::ledger::{Ledger, Observed};
 use super::network::Network;
 use super::simulation::{Simulation, Sleep, Task};
 use crate::api::config::{GroupConfig, HostConfig};
+use crate::api::disk_machine::{DiskStateMachine, OnDisk};
 use crate::api::error::{Error, Reason};
-use crate::api::machine::StateMachine;
+use crate::api::machine::{BoxError, Replicated, StateMachine};
 use crate::api::members::{Address, Members};
 use crate::driver::host::Host;
+use crate::driver::hosted::Hosted;
 use crate::driver::server::Server;
 use crate::parts::{Parts, TimeoutDetector};
 
@@ -62,9 +64,12 @@ pub struct Cluster<M> {
     pub(super) shared: Rc<Shared<M>>,
 }
 
+/// Opens the state machine on the disk with this number.
+type Open<M> = Box<dyn Fn(u64) -> Result<Hosted<M>, Reason>>;
+
 pub(super) struct Shared<M> {
     pub config: ClusterConfig,
-    pub make_empty: Rc<dyn Fn() -> M>,
+    pub open: Open<M>,
     pub network: Network,
     pub seats: RefCell<BTreeMap<NodeId, Seat<M>>>,
     pub ledger: Rc<RefCell<Ledger>>,
@@ -109,14 +114,48 @@ impl<M: StateMachine> Cluster<M> {
     /// # Panics
     /// If a setting is out of range.
     pub fn with_config(config: ClusterConfig, make_empty: impl Fn() -> M + 'static) -> Self {
+        let make_empty = Rc::new(make_empty);
+        let open = move |_| {
+            let make_empty = make_empty.clone();
+            Ok(Hosted::in_memory(move || make_empty()))
+        };
+        Self::found(Simulation::new(config.seed), config, Box::new(open))
+    }
+
+    pub(super) fn make_empty(&self) -> M {
+        let state = (self.shared.open)(0).expect("a machine in memory opens").state;
+        Rc::into_inner(state).expect("no server shares it").into_inner()
+    }
+}
+
+impl<D: DiskStateMachine> Cluster<OnDisk<D>> {
+    /// Starts a group of machines on disk. At each start of a host, `open` gets the simulation and the number of the host's
+    /// disk, under which it keeps its data. A wiped disk gets a new number.
+    ///
+    /// Virtual time does not wait for other threads, so the machine's futures must not either. At the end, call
+    /// [`end_faults`](Self::end_faults), and compare the servers that [`settle`](Self::settle) returns.
+    ///
+    /// # Panics
+    /// If a setting is out of range.
+    pub fn on_disk(
+        config: ClusterConfig,
+        open: impl Fn(&Simulation, u64) -> Result<D, BoxError> + 'static,
+    ) -> Self {
         let simulation = Simulation::new(config.seed);
+        let clone = simulation.clone();
+        Self::found(simulation, config, Box::new(move |disk| Hosted::on_disk(open(&clone, disk))))
+    }
+}
+
+impl<M: Replicated> Cluster<M> {
+    fn found(simulation: Simulation, config: ClusterConfig, open: Open<M>) -> Self {
         let founders = (1..=config.voters).map(NodeId);
         let members = Members::new(founders.clone().map(|node| (node, address(node))));
         let group = GroupConfig::with_lanes(config.group, members, config.lanes);
         group.check().unwrap_or_else(|error| simulation.fail(error));
         let shared = Rc::new(Shared {
             config,
-            make_empty: Rc::new(make_empty),
+            open,
             network: Network::new(&simulation),
             seats: RefCell::default(),
             ledger: Rc::default(),
@@ -341,15 +380,20 @@ impl<M: StateMachine> Cluster<M> {
 
     /// It is cancelled with its process, so that process is always the seat's.
     async fn attend(self, host: Host, group: GroupConfig) {
-        let (node, make_empty) = (host.node(), self.shared.make_empty.clone());
-        let ledger = self.shared.ledger.clone();
-        let observe = |machine| Rc::new(Observed { machine, ledger }) as _;
+        let (node, ledger) = (host.node(), self.shared.ledger.clone());
+        let observe = |Hosted { state, machine }| Hosted {
+            state,
+            machine: Rc::new(Observed { machine, ledger }),
+        };
         let set = |server, ending| {
             let mut seat = self.seat(node);
             let process = seat.process.as_mut().expect("it runs");
             (process.server, process.ending) = (server, ending);
         };
-        let ending = match host.start_wrapped(group, move || make_empty(), observe).await {
+        let ending = match host
+            .start_hosted(group, (self.shared.open)(self.disk(node).number()).map(observe))
+            .await
+        {
             Ok(server) => {
                 set(Some(server.clone()), None);
                 server.stopped().await

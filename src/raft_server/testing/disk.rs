@@ -23,6 +23,8 @@ struct Shared {
     latency: RefCell<RangeInclusive<Duration>>,
     logs: RefCell<BTreeMap<GroupId, Option<StoredLog>>>,
     snapshots: RefCell<BTreeMap<GroupId, Rc<Snapshot>>>,
+    /// Differs between disks, and changes with each wipe.
+    number: Cell<u64>,
     is_open: Cell<bool>,
     fails_logs: Cell<bool>,
     fails_snapshots: Cell<bool>,
@@ -61,6 +63,7 @@ impl Disk {
             latency: RefCell::new(Self::LATENCY),
             logs: RefCell::default(),
             snapshots: RefCell::default(),
+            number: Cell::new(simulation.next_number()),
             is_open: Cell::new(false),
             fails_logs: Cell::new(false),
             fails_snapshots: Cell::new(false),
@@ -87,6 +90,11 @@ impl Disk {
         assert!(!self.0.is_open.get(), "the disk is in use");
         self.0.logs.take();
         self.0.snapshots.take();
+        self.0.number.set(self.0.simulation.next_number());
+    }
+
+    pub(super) fn number(&self) -> u64 {
+        self.0.number.get()
     }
 
     /// Replaces all that is stored by a copy of what `source` holds now.

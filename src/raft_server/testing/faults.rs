@@ -8,7 +8,7 @@ use super::cluster::Cluster;
 use super::disk::Disk;
 use super::network::Conditions;
 use crate::api::error::{Error, Reason};
-use crate::api::machine::StateMachine;
+use crate::api::machine::Replicated;
 use crate::parts::StorageError;
 
 /// The hosts besides the founders that changes of the members bring in.
@@ -62,7 +62,7 @@ impl Faults {
         }
     }
 
-    fn strikes<M: StateMachine>(&self) -> Vec<Strike<M>> {
+    fn strikes<M: Replicated>(&self) -> Vec<Strike<M>> {
         let table: [(bool, Strike<M>); 10] = [
             (self.crashes, Cluster::strike_crash),
             (self.stops, Cluster::strike_stop),
@@ -79,7 +79,7 @@ impl Faults {
     }
 }
 
-impl<M: StateMachine> Cluster<M> {
+impl<M: Replicated> Cluster<M> {
     /// Causes a random fault about once in an election timeout, until [`end_faults`](Self::end_faults). Each lasts up to
     /// four election timeouts, so they overlap. A host whose server has stopped is restarted.
     pub fn start_faults(&self, faults: Faults) {

@@ -1,16 +1,21 @@
 //! The commands of a simulated group, as its members apply them.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use crate::api::machine::Position;
+use crate::api::disk_machine::SnapshotId;
+use crate::api::error::Reason;
+use crate::api::machine::{BoxError, MemberChange, Position};
 use crate::protocol::calls::OutputDone;
-use crate::protocol::machine::{Machine, Records, Restoring};
+use crate::protocol::machine::{Machine, Sink, Source};
 
 #[derive(Default)]
 pub(super) struct Ledger {
     /// Every command that some member has applied, in order. No snapshot shortens it.
     pub commands: Vec<(Vec<u8>, Position)>,
+    /// Every change of the members, by the commands before it and its version.
+    pub changes: BTreeMap<(u64, u64), MemberChange>,
     /// The first thing that went wrong, and that no fault excuses.
     pub defect: Option<String>,
 }
@@ -35,16 +40,42 @@ impl Ledger {
 }
 
 impl Machine for Observed {
-    fn apply(&self, command: &[u8], position: Position, done: Option<OutputDone>) {
+    fn stored(&self) -> Option<u64> {
+        self.machine.stored()
+    }
+
+    fn apply(
+        &self,
+        command: &[u8],
+        position: Position,
+        done: Option<OutputDone>,
+    ) -> Result<(), Reason> {
         self.ledger.borrow_mut().note(command, position);
-        self.machine.apply(command, position, done);
+        self.machine.apply(command, position, done)
     }
 
-    fn snapshot(&self) -> Records {
-        self.machine.snapshot()
+    fn check_members(&self, change: &MemberChange) -> Result<(), BoxError> {
+        self.machine.check_members(change)
     }
 
-    fn begin_restore(&self) -> Box<dyn Restoring> {
-        self.machine.begin_restore()
+    fn members_changed(&self, change: &MemberChange, commands: u64) -> Result<(), Reason> {
+        self.ledger.borrow_mut().changes.insert((commands, change.version), change.clone());
+        self.machine.members_changed(change, commands)
+    }
+
+    fn commit(&self) -> Result<(), Reason> {
+        self.machine.commit()
+    }
+
+    fn checkpoint(&self) -> Box<dyn Source> {
+        self.machine.checkpoint()
+    }
+
+    fn snapshot(&self, id: SnapshotId) -> Box<dyn Source> {
+        self.machine.snapshot(id)
+    }
+
+    fn begin_restore(&self, id: SnapshotId) -> Box<dyn Sink> {
+        self.machine.begin_restore(id)
     }
 }

@@ -9,7 +9,7 @@ use futures_lite::future;
 use sunstar_base::NodeId;
 
 use super::cluster::{Cluster, GLANCE};
-use crate::api::machine::{Position, StateMachine};
+use crate::api::machine::{Position, Replicated, StateMachine};
 use crate::api::status::{Phase, Status};
 use crate::driver::server::Server;
 
@@ -49,6 +49,78 @@ impl<M: StateMachine> Cluster<M> {
         })
     }
 
+    /// `differ` shows two states if they are not the same.
+    fn judge(&self, differ: &dyn Fn(&M, &M) -> Option<[String; 2]>) -> M {
+        let compare = |one: &M, other: &M, what: &dyn Display| {
+            if let Some([one, other]) = differ(one, other) {
+                self.simulation
+                    .fail(format_args!("{what}\n  expected: {one}\n     found: {other}"));
+            }
+        };
+        self.end_faults();
+        self.block_on(async {
+            let servers = self.settle().await;
+            self.fail_on_defect();
+            let state = self.replay(&compare);
+            for server in servers {
+                let node = server.host().node();
+                let what = format!(
+                    "{node} has another state than its commands lead to: `apply` is not deterministic, or a \
+                     snapshot leaves something out"
+                );
+                server.read_stale(|theirs| compare(&state, theirs, &what));
+            }
+            state
+        })
+    }
+
+    /// Applies the ledger to two machines, one a stretch behind the other. Returns their state.
+    fn replay(&self, compare: &dyn Fn(&M, &M, &dyn Display)) -> M {
+        let (make_empty, ledger) = (|| self.make_empty(), self.shared.ledger.borrow());
+        let change_after = |machine: &mut M, commands| {
+            for (_, change) in ledger.changes.range((commands, 0)..(commands + 1, 0)) {
+                machine.members_changed(change);
+            }
+        };
+        let apply = |machine: &mut M, commands: &[(Vec<u8>, Position)]| {
+            for (command, position) in commands {
+                machine.apply(command, *position);
+                change_after(machine, position.index);
+            }
+        };
+        let (mut ahead, mut behind, mut count) = (make_empty(), make_empty(), 0);
+        compare(&ahead, &behind, &"`make_empty` is not deterministic");
+        change_after(&mut ahead, 0);
+        change_after(&mut behind, 0);
+        let stretches = ledger.commands.chunks(ledger.commands.len() / TRIALS_MAX + 1);
+        for stretch in stretches.chain([&[][..]]) {
+            // As in a server, the machine goes on while its snapshot is read.
+            let (records, mut restored) = (ahead.snapshot(), make_empty());
+            apply(&mut ahead, stretch);
+            let snapshot = format!("the snapshot after {count} commands");
+            for record in records {
+                if let Err(error) = restored.restore(&record) {
+                    self.simulation.fail(format_args!("{snapshot} cannot be restored: {error}"));
+                }
+            }
+            compare(&behind, &restored, &format_args!("{snapshot} restores to another state"));
+            count += stretch.len();
+            apply(&mut behind, stretch);
+            let what =
+                format!("`apply` is not deterministic: two machines differ after {count} commands");
+            compare(&ahead, &behind, &what);
+            apply(&mut restored, stretch);
+            compare(
+                &ahead,
+                &restored,
+                &format_args!("{snapshot} leaves out what later commands need"),
+            );
+        }
+        ahead
+    }
+}
+
+impl<M: Replicated> Cluster<M> {
     /// Waits until no change of the members is under way, and each member that is not retired votes or learns, and has
     /// applied every command. Returns their servers. The faults must have ended.
     ///
@@ -113,68 +185,6 @@ impl<M: StateMachine> Cluster<M> {
     async fn nothing_after<T>(&self, duration: Duration) -> Option<T> {
         self.sleep(duration).await;
         None
-    }
-
-    /// `differ` shows two states if they are not the same.
-    fn judge(&self, differ: &dyn Fn(&M, &M) -> Option<[String; 2]>) -> M {
-        let compare = |one: &M, other: &M, what: &dyn Display| {
-            if let Some([one, other]) = differ(one, other) {
-                self.simulation
-                    .fail(format_args!("{what}\n  expected: {one}\n     found: {other}"));
-            }
-        };
-        self.end_faults();
-        self.block_on(async {
-            let servers = self.settle().await;
-            self.fail_on_defect();
-            let state = self.replay(&compare);
-            for server in servers {
-                let node = server.host().node();
-                let what = format!(
-                    "{node} has another state than its commands lead to: `apply` is not deterministic, or a \
-                     snapshot leaves something out"
-                );
-                server.read_stale(|theirs| compare(&state, theirs, &what));
-            }
-            state
-        })
-    }
-
-    /// Applies the ledger to two machines, one a stretch behind the other. Returns their state.
-    fn replay(&self, compare: &dyn Fn(&M, &M, &dyn Display)) -> M {
-        let (make_empty, ledger) = (&self.shared.make_empty, self.shared.ledger.borrow());
-        let apply = |machine: &mut M, commands: &[(Vec<u8>, Position)]| {
-            for (command, position) in commands {
-                machine.apply(command, *position);
-            }
-        };
-        let (mut ahead, mut behind, mut count) = (make_empty(), make_empty(), 0);
-        compare(&ahead, &behind, &"`make_empty` is not deterministic");
-        let stretches = ledger.commands.chunks(ledger.commands.len() / TRIALS_MAX + 1);
-        for stretch in stretches.chain([&[][..]]) {
-            // As in a server, the machine goes on while its snapshot is read.
-            let (records, mut restored) = (ahead.snapshot(), make_empty());
-            apply(&mut ahead, stretch);
-            let snapshot = format!("the snapshot after {count} commands");
-            for record in records {
-                if let Err(error) = restored.restore(&record) {
-                    self.simulation.fail(format_args!("{snapshot} cannot be restored: {error}"));
-                }
-            }
-            compare(&behind, &restored, &format_args!("{snapshot} restores to another state"));
-            count += stretch.len();
-            apply(&mut behind, stretch);
-            let what =
-                format!("`apply` is not deterministic: two machines differ after {count} commands");
-            compare(&ahead, &behind, &what);
-            apply(&mut restored, stretch);
-            compare(
-                &ahead,
-                &restored,
-                &format_args!("{snapshot} leaves out what later commands need"),
-            );
-        }
-        ahead
     }
 }
 

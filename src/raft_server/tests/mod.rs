@@ -21,7 +21,7 @@ use self::store::Store;
 use crate::parts::{Parts, TimeoutDetector};
 use crate::protocol::frame::{Frame, Note};
 use crate::testing::{Cluster, ClusterConfig, Disk, VirtualClock};
-use crate::{Error, Host, HostConfig, Phase, Reason, StateMachine, Status};
+use crate::{Error, Host, HostConfig, Phase, Reason, Replicated, Status};
 
 const N1: NodeId = NodeId(1);
 const N2: NodeId = NodeId(2);
@@ -65,7 +65,7 @@ fn outsider(cluster: &Cluster<Store>, config: HostConfig, disk: &Disk) -> Host {
     host
 }
 
-async fn status<M: StateMachine>(cluster: &Cluster<M>, node: NodeId) -> Status {
+async fn status<M: Replicated>(cluster: &Cluster<M>, node: NodeId) -> Status {
     cluster.server(node).await.status().await.expect("it runs")
 }
 
@@ -83,7 +83,7 @@ async fn fill(cluster: &Cluster<Store>, node: NodeId) {
 }
 
 /// Drops the frames that have a note which `is_dropped`. It is also told the frame's destination.
-fn drop_notes<M: StateMachine>(
+fn drop_notes<M: Replicated>(
     cluster: &Cluster<M>,
     mut is_dropped: impl FnMut(&str, &Note<'_>) -> bool + 'static,
 ) {

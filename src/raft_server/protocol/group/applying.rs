@@ -18,10 +18,13 @@ use crate::protocol::payload::{Commands, Payload};
 impl Replica {
     /// Applies as much as this turn may, and answers the reads that it allows.
     pub(super) fn apply(&mut self, context: &mut Context, desk: &mut Desk) -> Result<(), Reason> {
+        if self.is_loading() {
+            return Ok(());
+        }
         if self.applying.budget > 0
             && let Some(begun) = self.applying.begun.take()
         {
-            self.execute(context, begun);
+            self.execute(context, begun)?;
             // Otherwise every turn of a slow machine might end within an entry, and no read or snapshot would get its turn.
             self.applying.budget = 0;
         }
@@ -30,6 +33,7 @@ impl Replica {
         {
             self.apply_entry(context, desk, merged)?;
         }
+        self.machine.commit()?;
         if !self.applying.is_within_entry() {
             desk.reads.answer(|lane, index| {
                 matches!(self.merge.read_index(self.id.with_lane(lane), index), Ok(Some(_)))
@@ -51,10 +55,12 @@ impl Replica {
                 let decoded = Payload::decode(&payload)?;
                 let mut replies = desk.commands.take_replies(&payload).into_iter();
                 match decoded {
-                    Payload::Change(change) => self.apply_change(context, change, replies.next()),
+                    Payload::Change(change) => {
+                        self.apply_change(context, change, replies.next())?
+                    }
                     Payload::Commands(commands) => {
                         let (rest, time) = (commands.bytes(), entry.timestamp);
-                        self.execute(context, Begun { payload, rest, time, replies });
+                        self.execute(context, Begun { payload, rest, time, replies })?;
                     }
                 }
             }
@@ -69,7 +75,8 @@ impl Replica {
     }
 
     /// Executes at least one command, and keeps the rest of the entry if the turn's time is over.
-    fn execute(&mut self, context: &Context, mut entry: Begun) {
+    fn execute(&mut self, context: &Context, mut entry: Begun) -> Result<(), Reason> {
+        let mut result = Ok(());
         let mut commands = Commands::last_of(&entry.payload, entry.rest);
         for command in commands.by_ref() {
             self.commands += 1;
@@ -81,13 +88,18 @@ impl Replica {
                 }
                 None => None,
             };
-            self.machine.apply(command, Position { index: self.commands, time: entry.time }, done);
-            if context.is_turn_overdue() {
+            result = self.machine.apply(
+                command,
+                Position { index: self.commands, time: entry.time },
+                done,
+            );
+            if result.is_err() || context.is_turn_overdue() {
                 self.applying.budget = 0;
                 break;
             }
         }
         entry.rest = commands.bytes();
         self.applying.begun = Some(entry).filter(|entry| entry.rest > 0);
+        result
     }
 }

@@ -93,7 +93,7 @@ impl Group {
         let seeker = Seeker::new(config.origin, rumour);
         let stage = Stage::Loading { machine: machine.clone(), seeker, started };
         let mut group = Self::new(context, config.group, stage, ended);
-        group.desk.begin_job(context, |wanted| Job::Load(machine, wanted));
+        group.desk.load(context, Some(machine));
         group
     }
 
@@ -115,7 +115,7 @@ impl Group {
         done: Done<()>,
     ) -> Self {
         let mut group = Self::new(context, id, Stage::Salvaging(machine.clone()), Rc::default());
-        group.desk.begin_job(context, |wanted| Job::Load(machine, wanted));
+        group.desk.load(context, Some(machine));
         group.watchers.push(done);
         group
     }
@@ -210,9 +210,7 @@ impl Group {
                 replica.lane_is_durable(context, lane, messages, last);
             }
             (Stage::Enrolling { enrolment, .. }, Sequel::Flushed) => {
-                let (header, records) = (enrolment.header.clone(), std::iter::empty());
-                let save = |wanted| Job::Save(Box::new(header), Box::new(records), wanted);
-                self.desk.begin_job(context, save);
+                self.desk.save_header(context, enrolment.header.clone());
             }
             (Stage::Deleting, Sequel::Flushed) => self.desk.begin_job(context, |_| Job::Remove),
             _ => {}
@@ -265,6 +263,13 @@ impl Group {
             }
             Stage::Running(Box::new(Replica::new(context, machine, image, logs)?))
         } else {
+            // In a new group of this ID, the machine would skip so many commands.
+            if let Some(count @ 1..) = machine.stored() {
+                return Err(Reason::Machine(format!(
+                    "it has applied {count} commands, but this host has no log of the group. Open the right \
+                     directory, or move the machine's data aside, and the other members restore both"
+                )));
+            }
             seeker.begin(context).map_err(Reason::Config)?;
             Stage::Seeking { machine, seeker }
         };

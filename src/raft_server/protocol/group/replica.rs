@@ -168,7 +168,7 @@ impl Replica {
                 self.consider_offer(context, desk, from, (lane, place), merged);
             }
             Word::Fetch { transfer, sequence } => {
-                self.serve_fetch(context, desk, from, transfer, sequence);
+                self.serve_fetch(context, from, transfer, sequence);
             }
             Word::Chunk { transfer, sequence, bytes } => {
                 return self.take_chunk(context, desk, (transfer, sequence), bytes);

@@ -2,7 +2,7 @@
 //!
 //! Only a leader can say which of a restarted member's entries are committed. Without one, all of them count.
 
-use sunstar_raft::EntryKind;
+use sunstar_raft::{Entry, EntryKind};
 
 use super::lane::{entries_after, place_of};
 use crate::api::error::Reason;
@@ -18,21 +18,42 @@ pub(super) fn replay(
     header: &Header,
     logs: Vec<StoredLog>,
 ) -> Result<(), Reason> {
-    let mut entries = Vec::new();
-    for (point, log) in header.cut.lanes.values().zip(logs) {
-        entries.extend(entries_after(&place_of(&header.charter, point), log.entries));
-    }
-    entries.retain(|entry| entry.kind == EntryKind::Command && !entry.payload.is_empty());
-    // The sort is stable, so equal stamps stay in the order of their lanes.
-    entries.sort_by_key(|entry| entry.timestamp);
-    let mut index = header.commands;
-    for entry in entries {
-        if let Payload::Commands(commands) = Payload::decode(&entry.payload)? {
-            for command in commands {
-                index += 1;
-                machine.apply(command, Position { index, time: entry.timestamp }, None);
+    let (mut index, mut roster) = (header.commands, header.roster.clone());
+    for entry in stored_after(header, logs) {
+        match Payload::decode(&entry.payload)? {
+            Payload::Commands(commands) => {
+                for command in commands {
+                    index += 1;
+                    machine.apply(command, Position { index, time: entry.timestamp }, None)?;
+                }
+            }
+            Payload::Change(change) => {
+                if let Ok(Some(seen)) =
+                    roster.apply(&change, header.charter.founding.lanes, |_| false)
+                {
+                    machine.members_changed(&seen, index)?;
+                }
             }
         }
     }
     Ok(())
+}
+
+/// The entries with commands or changes that follow a snapshot, in the merged order.
+pub(super) fn stored_after(header: &Header, logs: Vec<StoredLog>) -> Vec<Entry> {
+    let lanes = header.cut.lanes.values().zip(logs);
+    merged(
+        lanes
+            .flat_map(|(point, log)| entries_after(&place_of(&header.charter, point), log.entries)),
+    )
+}
+
+/// Takes the entries of one lane after the other. Returns those with commands or changes, in the merged order.
+pub(super) fn merged(entries: impl Iterator<Item = Entry>) -> Vec<Entry> {
+    let mut entries: Vec<_> = entries
+        .filter(|entry| entry.kind == EntryKind::Command && !entry.payload.is_empty())
+        .collect();
+    // The sort is stable, so equal stamps stay in the order of their lanes.
+    entries.sort_by_key(|entry| entry.timestamp);
+    entries
 }

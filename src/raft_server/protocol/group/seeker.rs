@@ -23,7 +23,7 @@ use crate::api::members::{Address, Members};
 use crate::parts::StoredLog;
 use crate::protocol::context::Context;
 use crate::protocol::frame::{Description, Note, Sender};
-use crate::protocol::image::Header;
+use crate::protocol::image::{Contents, Header};
 use crate::protocol::roster::Charter;
 
 #[derive(Clone)]
@@ -197,7 +197,11 @@ impl Enrolment {
         description: Option<Description>,
     ) -> Self {
         let (roster, cut) = (charter.first_roster(), Cut::first(charter.logs(group)));
-        Self { header: Header { charter, roster, commands: 0, cut }, doubt, description }
+        Self {
+            header: Header { charter, roster, commands: 0, cut, contents: Contents::PLAIN },
+            doubt,
+            description,
+        }
     }
 
     pub(super) fn logs(&self) -> Vec<StoredLog> {

@@ -15,9 +15,9 @@ use crate::api::error::Reason;
 use crate::parts::Record;
 use crate::protocol::calls::Done;
 use crate::protocol::context::Context;
-use crate::protocol::image::{Header, Image};
+use crate::protocol::image::{Contents, Header, Image};
 use crate::protocol::jobs::{Job, Report};
-use crate::protocol::machine::Restoring;
+use crate::protocol::machine::Sink;
 
 impl Replica {
     pub(super) fn want_snapshot(&mut self, done: Done<()>) {
@@ -25,7 +25,7 @@ impl Replica {
     }
 
     pub(super) fn tend_snapshots(&mut self, context: &mut Context, desk: &mut Desk) {
-        self.tend_transfers(context);
+        self.tend_transfers(context, desk);
         let snapshots = &mut self.snapshots;
         let stored = snapshots.stored.header.cut.index;
         for (_, done) in snapshots.waiters.extract_if(.., |(index, _)| *index <= stored) {
@@ -37,11 +37,37 @@ impl Replica {
             && !self.applying.is_within_entry()
         {
             snapshots.writing = Writing::Saving(snapshots.log_bytes);
-            let (charter, roster) = (self.charter.clone(), self.roster.clone());
-            let header = Header { charter, roster, commands: self.commands, cut: self.merge.cut() };
-            let records = self.machine.snapshot();
+            let contents = self.machine.stored().map_or(Contents::PLAIN, |_| Contents::InMachine);
+            let (header, records) =
+                (Header { contents, ..self.header() }, self.machine.checkpoint());
             desk.begin_job(context, |wanted| Job::Save(Box::new(header), records, wanted));
         }
+    }
+
+    /// The header for the records of the present state.
+    pub(super) fn header(&self) -> Header {
+        assert!(self.has_whole_state(), "the cut would not be that of the state");
+        let (charter, roster, commands) =
+            (self.charter.clone(), self.roster.clone(), self.commands);
+        let ahead = self.machine.stored().map_or(0, |stored| stored - commands);
+        Header {
+            charter,
+            roster,
+            commands,
+            cut: self.merge.cut(),
+            contents: Contents::Records { ahead },
+        }
+    }
+
+    /// Whether a snapshot can be taken now.
+    pub(super) fn has_whole_state(&self) -> bool {
+        !self.applying.is_within_entry() && !self.is_loading()
+    }
+
+    /// Whether a machine on disk is about to be replaced. It gets no commands, because its successor could lack them.
+    pub(super) fn is_loading(&self) -> bool {
+        matches!(&self.snapshots.writing, Writing::Fetching(it) if it.is_whole)
+            && self.machine.stored().is_some()
     }
 
     pub(super) fn report(
@@ -87,7 +113,7 @@ impl Replica {
         context: &mut Context,
         desk: &mut Desk,
         image: Image,
-        machine: Option<Box<dyn Restoring>>,
+        machine: Option<Box<dyn Sink>>,
     ) {
         self.perform(context, desk);
         let header = &image.header;

@@ -39,7 +39,7 @@ impl Replica {
         context: &mut Context,
         change: Change,
         reply: Option<Reply>,
-    ) {
+    ) -> Result<(), Reason> {
         let is_in_a_lane = |node| self.lanes.iter().any(|lane| lane.merged.is_member(node));
         self.steering.was_listed |= self.roster.lists(context.node());
         let result = self.roster.apply(&change, self.charter.founding.lanes, is_in_a_lane);
@@ -51,12 +51,15 @@ impl Replica {
             }
             _ => NEVER,
         };
-        let Some(Reply::Change(done)) = reply else { return };
-        let generation = self.roster.generation;
-        match result {
-            Ok(()) => self.steering.waiters.push(Waiter { change, generation, deadline, done }),
-            Err(error) => done(Err(error.into())),
+        if let Some(Reply::Change(done)) = reply {
+            let generation = self.roster.generation;
+            match &result {
+                Ok(_) => self.steering.waiters.push(Waiter { change, generation, deadline, done }),
+                Err(error) => done(Err(error.clone().into())),
+            }
         }
+        let Ok(Some(seen)) = result else { return Ok(()) };
+        self.machine.members_changed(&seen, self.commands)
     }
 
     pub(super) fn roster_changed(&mut self, context: &mut Context) {
@@ -230,7 +233,7 @@ impl Replica {
             let change = Change::Admit(asker.node, asker.address.into());
             // The joiner asks until a description lists it, so an admission that must fail would fill the log.
             match roster.clone().apply(&change, self.charter.founding.lanes, |_| false) {
-                Ok(()) => desk.commands.push_change(context, &change, Box::new(|_| {})),
+                Ok(_) => desk.commands.push_change(context, &change, Box::new(|_| {})),
                 Err(error) => context
                     .complain(format_args!("{} cannot join {}: {error}", asker.node, self.id)),
             }

@@ -18,7 +18,7 @@ use crate::parts::CHUNK_BYTES_MAX;
 use crate::protocol::context::Context;
 use crate::protocol::deadline::NEVER;
 use crate::protocol::frame::Word;
-use crate::protocol::image::Header;
+use crate::protocol::image::{Contents, Header};
 use crate::protocol::jobs::{Job, Pipe};
 
 /// Election timeouts without a word from the other side, after which a transfer is given up.
@@ -59,6 +59,7 @@ impl Replica {
                 transfer,
                 sequence: 0,
                 is_whole: false,
+                merged,
                 pipe: None,
                 asked: None,
             });
@@ -80,21 +81,28 @@ impl Replica {
         (fetching.sequence, fetching.asked) = (fetching.sequence + 1, None);
         fetching.is_whole = bytes.is_empty();
         if let Some(pipe) = &fetching.pipe {
-            pipe.push(bytes.to_vec());
+            if fetching.merged <= self.merge.index() && self.machine.stored().is_some() {
+                // The log has overtaken the snapshot, and a machine on disk would go back to it.
+                self.snapshots.writing = Writing::Abandoned;
+            } else {
+                pipe.push(bytes.to_vec());
+            }
             return Ok(());
         }
         let header = Header::decode(bytes)?;
         let is_newer = header.charter == self.charter
             && header.cut.newest.base() == self.id
             && header.cut.index > self.merge.index();
-        if !is_newer || !context.transfers.may_receive() {
+        // Only a machine on disk can skip the commands by which the records are ahead.
+        let is_usable = matches!(header.contents, Contents::Records { ahead } if ahead == 0 || self.machine.stored().is_some());
+        if !is_newer || !is_usable || !context.transfers.may_receive() {
             self.snapshots.writing = Writing::Nothing;
             return Ok(());
         }
         let (ours, theirs) = Pipe::pair();
-        fetching.pipe = Some(ours);
+        (fetching.pipe, fetching.merged) = (Some(ours), header.cut.index);
         context.transfers.receiving.push(self.id);
-        let machine = self.machine.begin_restore();
+        let machine = (self.machine.clone(), context.new_snapshot_id());
         desk.begin_job(context, |_| Job::Receive(Box::new(header), machine, theirs));
         Ok(())
     }
@@ -102,26 +110,28 @@ impl Replica {
     pub(super) fn serve_fetch(
         &mut self,
         context: &mut Context,
-        desk: &mut Desk,
         from: NodeId,
         transfer: u64,
         sequence: u64,
     ) {
         let sendings = &mut self.snapshots.sendings;
         if sequence == 0 && sendings.get(&from).is_none_or(|it| it.transfer != transfer) {
-            sendings.remove(&from);
-            if !context.transfers.may_send() {
-                return;
-            }
             let (pipe, theirs) = Pipe::pair();
             let cut = self.snapshots.stored.header.cut.clone();
             let (count, last, ends_at) = (0, Vec::new(), NEVER);
             sendings.insert(
                 from,
-                Sending { transfer, cut, pipe, count, last, is_next_wanted: true, ends_at },
+                Sending {
+                    transfer,
+                    cut,
+                    pipe,
+                    unbegun: Some(theirs),
+                    count,
+                    last,
+                    is_next_wanted: true,
+                    ends_at,
+                },
             );
-            context.transfers.sending.push(self.id);
-            desk.begin_job(context, |_| Job::Send(theirs));
         }
         let Some(sending) = sendings.get_mut(&from).filter(|it| it.transfer == transfer) else {
             return;
@@ -133,8 +143,9 @@ impl Replica {
         }
     }
 
-    pub(super) fn tend_transfers(&mut self, context: &mut Context) {
+    pub(super) fn tend_transfers(&mut self, context: &mut Context, desk: &mut Desk) {
         self.snapshots.sendings.retain(|_, sending| sending.ends_at > context.now);
+        self.begin_sendings(context, desk);
         let mut served = Vec::new();
         for (&node, sending) in self.snapshots.sendings.iter_mut().filter(|it| it.1.is_next_wanted)
         {
@@ -148,6 +159,30 @@ impl Replica {
             self.send_last_chunk(context, node);
         }
         self.fetch_next(context);
+    }
+
+    /// A machine in memory sends the stored snapshot. One on disk takes a new one.
+    fn begin_sendings(&mut self, context: &mut Context, desk: &mut Desk) {
+        let is_on_disk = self.machine.stored().is_some();
+        while context.transfers.may_send()
+            && (!is_on_disk || self.has_whole_state())
+            && let Some((pipe, cut)) = self
+                .snapshots
+                .sendings
+                .values_mut()
+                .find_map(|it| Some((it.unbegun.take()?, &mut it.cut)))
+        {
+            *cut = if is_on_disk {
+                self.merge.cut()
+            } else {
+                self.snapshots.stored.header.cut.clone()
+            };
+            let taken = is_on_disk.then(|| {
+                (Box::new(self.header()), self.machine.snapshot(context.new_snapshot_id()))
+            });
+            context.transfers.sending.push(self.id);
+            desk.begin_job(context, |_| Job::Send(taken, pipe));
+        }
     }
 
     fn send_last_chunk(&self, context: &mut Context, to: NodeId) {

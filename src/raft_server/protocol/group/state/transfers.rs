@@ -1,6 +1,6 @@
 //! The two ends of a snapshot in transit.
 
-use sunstar_base::{NodeId, Time};
+use sunstar_base::{Index, NodeId, Time};
 use sunstar_merge::Cut;
 
 use crate::protocol::deadline::NEVER;
@@ -12,6 +12,8 @@ pub(crate) struct Fetching {
     /// The chunk that comes next, and whether it was the last.
     pub sequence: u64,
     pub is_whole: bool,
+    /// The snapshot's place in the merged order, once its header has come.
+    pub merged: Index,
     /// To the job, which begins with the header.
     pub pipe: Option<Pipe>,
     /// While the next chunk is asked for: when to ask again, and when to give up.
@@ -23,6 +25,8 @@ pub(crate) struct Sending {
     /// That of the snapshot, or of an older one.
     pub cut: Cut,
     pub pipe: Pipe,
+    /// The job's end of the pipe, until the job begins.
+    pub unbegun: Option<Pipe>,
     /// The chunks sent, and the last of them, in case it is asked for again.
     pub count: u64,
     pub last: Vec<u8>,

@@ -1,0 +1,138 @@
+//! What the user writes for a state that is on disk.
+
+use std::fmt;
+use std::ops::Deref;
+
+use super::machine::{BoxError, MemberChange, Position, Replicated, Sealed};
+
+/// A state machine that stores its own state, as in an embedded database. The host then stores only the log.
+///
+/// The rules of [`StateMachine`](crate::StateMachine) hold: `apply` is deterministic, and all methods run on the host's
+/// thread. The futures are polled there too, while further commands are applied. So they own what they need, and leave
+/// long work to another thread.
+///
+/// Snapshots only carry the state to another member or into an export. None has to survive a restart, so remove what is
+/// left of them when you open the machine.
+pub trait DiskStateMachine: Sized + 'static {
+    /// What a command returns to the caller that submitted it.
+    type Output: 'static;
+    /// Reads a snapshot that was taken here.
+    type Reader: RecordReader;
+    /// Stores a snapshot that arrives.
+    type Writer: RecordWriter;
+
+    /// The number that was last given to [`commit`](Self::commit) or [`load_snapshot`](Self::load_snapshot) and has
+    /// survived, or 0 for a new machine. The server asks at its start, and applies only the commands after it.
+    ///
+    /// # Errors
+    /// If the state cannot be read. The server then does not start.
+    fn applied(&self) -> Result<u64, BoxError>;
+
+    /// Executes a command. It sees the commands before it, whether or not they are committed.
+    ///
+    /// # Errors
+    /// Only for a failure of this member, which stops its server without a commit. Answer a bad command in the output.
+    fn apply(&mut self, command: &[u8], position: Position) -> Result<Self::Output, BoxError>;
+
+    /// Shows the commands since the last commit to queries, and stores `applied` atomically with them. It is the
+    /// [`Position::index`] of the last one. A crash may undo commits, back to the last [`sync`](Self::sync).
+    ///
+    /// # Errors
+    /// They stop the server.
+    fn commit(&mut self, applied: u64) -> Result<(), BoxError>;
+
+    /// Makes the commits so far durable. The server then frees their log. An error stops it.
+    fn sync(&mut self) -> impl Future<Output = Result<(), BoxError>> + 'static;
+
+    /// Takes a snapshot of the last commit. Fix its contents before you return, since commands go on. After an error the
+    /// server tries again later.
+    fn take_snapshot(
+        &mut self,
+        id: SnapshotId,
+    ) -> impl Future<Output = Result<Self::Reader, BoxError>> + 'static;
+
+    /// Makes room for another member's snapshot, beside the present state. After an error the server tries again later.
+    fn receive_snapshot(
+        &mut self,
+        id: SnapshotId,
+    ) -> impl Future<Output = Result<Self::Writer, BoxError>> + 'static;
+
+    /// Replaces the stored state by a received snapshot and the number `applied`, atomically and durably. Returns the
+    /// machine that takes this one's place. Until then this one gets queries, but no commands. An error stops the server.
+    fn load_snapshot(
+        &mut self,
+        id: SnapshotId,
+        writer: Self::Writer,
+        applied: u64,
+    ) -> impl Future<Output = Result<Self, BoxError>> + 'static;
+
+    /// Frees what is left of a snapshot, after its reader or writer is gone. The server calls this once for each ID,
+    /// however the snapshot ended, unless the host fails first. An error is logged.
+    fn drop_snapshot(
+        &mut self,
+        id: SnapshotId,
+    ) -> impl Future<Output = Result<(), BoxError>> + 'static;
+
+    /// As [`StateMachine::check_members`](crate::StateMachine::check_members).
+    ///
+    /// # Errors
+    /// Why the change must not happen.
+    fn check_members(&self, _change: &MemberChange) -> Result<(), BoxError> {
+        Ok(())
+    }
+
+    /// As [`StateMachine::members_changed`](crate::StateMachine::members_changed). After a restart or a snapshot, the
+    /// changes that follow the last applied command may come again: compare [`MemberChange::version`].
+    ///
+    /// # Errors
+    /// As for [`apply`](Self::apply).
+    fn members_changed(&mut self, _change: &MemberChange) -> Result<(), BoxError> {
+        Ok(())
+    }
+}
+
+/// Gives the records of a snapshot.
+pub trait RecordReader: 'static {
+    /// Returns the next record, of any size, or `None` after the last.
+    fn read(&mut self) -> impl Future<Output = Result<Option<Vec<u8>>, BoxError>>;
+}
+
+/// Takes the records of a snapshot, whole and in the order in which they were read.
+pub trait RecordWriter: 'static {
+    /// Stores the next record. It need not be durable yet.
+    fn write(&mut self, record: &[u8]) -> impl Future<Output = Result<(), BoxError>>;
+}
+
+/// Names one snapshot of a [`DiskStateMachine`]. It is random, and prints as 16 hexadecimal digits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct SnapshotId(u64);
+
+impl From<u64> for SnapshotId {
+    fn from(number: u64) -> Self {
+        Self(number)
+    }
+}
+
+impl fmt::Display for SnapshotId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+/// A [`DiskStateMachine`] in a server. Queries use it as the machine itself.
+#[derive(Debug)]
+pub struct OnDisk<D>(pub(crate) D);
+
+impl<D> Deref for OnDisk<D> {
+    type Target = D;
+
+    fn deref(&self) -> &D {
+        &self.0
+    }
+}
+
+impl<D: DiskStateMachine> Sealed for OnDisk<D> {}
+
+impl<D: DiskStateMachine> Replicated for OnDisk<D> {
+    type Output = D::Output;
+}
