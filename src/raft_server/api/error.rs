@@ -60,6 +60,11 @@ pub enum Reason {
     /// The calls that wait take `pending_bytes_max`.
     #[error("too many calls wait: await some answers first, or raise pending_bytes_max")]
     Overloaded,
+    /// This host's disk is full, or those of so many voters that no majority has room.
+    #[error(
+        "the disk of this host, or of too many voters, is full: free some space, or call another member"
+    )]
+    DiskFull,
     /// The command is larger than [`COMMAND_BYTES_MAX`](crate::COMMAND_BYTES_MAX).
     #[error("a command of {bytes} bytes is larger than the limit of {max}: split it")]
     #[non_exhaustive]

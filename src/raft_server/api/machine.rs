@@ -83,6 +83,7 @@ pub struct MemberChange {
 pub struct Position {
     /// The number of the command: 1 for the group's first, without gaps.
     pub index: u64,
-    /// The leader's wall clock when it logged the command. It never falls, so a machine can use it as its clock.
+    /// The group's time when the command was logged. It follows the median of the voters' dates, and neither falls nor
+    /// stops, so a machine can use it as its clock.
     pub time: WallTime,
 }

@@ -158,7 +158,7 @@ impl<S: Storage, T: Transport, C: Clock> Turns<'_, S, T, C> {
         }
         has_more |= self.poll_transport(context, protocol);
         self.requests.drain(..).for_each(|request| protocol.request(request));
-        protocol.finish_turn();
+        protocol.finish_turn(self.storage.is_full());
         protocol.send_frames(|address, frame| self.transport.send(address, frame));
         if protocol.has_stopped() {
             return Poll::Ready(Ok(()));

@@ -55,7 +55,7 @@ impl Context {
             now: Time(0),
             wall: WallTime(0),
             peers: Peers::new(&config, detector),
-            outbox: Outbox::new(config.node, config.address.clone(), random.u64(..)),
+            outbox: Outbox::new(&config, random.u64(..)),
             journal: Journal::default(),
             jobs: Vec::new(),
             transfers: Transfers::default(),

@@ -3,7 +3,7 @@
 use sunstar_base::{GroupId, Index, NodeId, WallTime};
 use sunstar_raft::Message;
 
-use super::codec::{Malformed, Put, Reader, VERSION};
+use super::codec::{Malformed, Put, Reader, VERSION, length};
 use super::roster::{Charter, Roster, decode_founding, encode_founding};
 use crate::api::config::Founding;
 
@@ -26,8 +26,10 @@ pub(crate) struct Sender<'a> {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Note<'a> {
-    Ping,
-    Pong,
+    /// Hosts before 0.1.5 send no pulse, and are sent no pieces.
+    Ping(Option<Pulse>),
+    Pong(Option<Pulse>),
+    Piece(Piece<'a>),
     /// Asks for a description of the group, and perhaps to be added to it.
     Ask {
         joins: bool,
@@ -42,6 +44,35 @@ pub(crate) enum Note<'a> {
         identity: u64,
         word: Word<'a>,
     },
+}
+
+/// What a host says of itself with each ping and pong.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Pulse {
+    /// Numbers a ping. A pong has that of its ping (`link`).
+    pub mark: u64,
+    pub date: WallTime,
+    pub health: Health,
+}
+
+/// What keeps a host from being a good leader.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Health {
+    pub is_full: bool,
+    /// Whether a write of its log has stalled lately.
+    pub is_slow: bool,
+    /// The peers that do not answer it.
+    pub missed: Vec<NodeId>,
+}
+
+/// Some bytes of an encoded note.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Piece<'a> {
+    /// The sender's number for the note, and the note's length.
+    pub note: u64,
+    pub length: usize,
+    pub offset: usize,
+    pub bytes: &'a [u8],
 }
 
 /// What a member knows of its group.
@@ -84,6 +115,10 @@ pub(crate) enum Word<'a> {
         sequence: u64,
         bytes: &'a [u8],
     },
+    /// Either end of a transfer is still at work on it.
+    Busy {
+        transfer: u64,
+    },
 }
 
 const PING: u8 = 1;
@@ -97,6 +132,8 @@ const FILL: u8 = 8;
 const OFFER: u8 = 9;
 const FETCH: u8 = 10;
 const CHUNK: u8 = 11;
+const PIECE: u8 = 12;
+const BUSY: u8 = 13;
 
 impl<'a> Frame<'a> {
     /// Appends what comes before the notes.
@@ -114,12 +151,16 @@ impl<'a> Frame<'a> {
         let sender =
             Sender { node: reader.node()?, life: reader.u64()?, address: reader.address()? };
         let to = Some(NodeId(reader.u64()?)).filter(|to| to.0 != 0);
-        let mut notes = Vec::new();
+        Ok(Self { sender, to, notes: Self::decode_notes(reader.0)? })
+    }
+
+    pub(crate) fn decode_notes(bytes: &'a [u8]) -> Result<Vec<(GroupId, Note<'a>)>, Malformed> {
+        let (mut reader, mut notes) = (Reader(bytes), Vec::new());
         while !reader.is_empty() {
             let (kind, group, body) = (reader.u8()?, GroupId(reader.u32()?), reader.bytes()?);
             notes.extend(Note::decode(kind, Reader(body))?.map(|note| (group, note)));
         }
-        Ok(Self { sender, to, notes })
+        Ok(notes)
     }
 }
 
@@ -128,7 +169,14 @@ impl<'a> Note<'a> {
         out.push(self.kind());
         out.put_u32(group.0);
         out.put_nested(|out| match self {
-            Self::Ping | Self::Pong | Self::Absent | Self::Blank(None) => {}
+            Self::Ping(None) | Self::Pong(None) | Self::Absent | Self::Blank(None) => {}
+            Self::Ping(Some(pulse)) | Self::Pong(Some(pulse)) => pulse.encode(out),
+            Self::Piece(piece) => {
+                out.put_u64(piece.note);
+                out.put_u32(length(piece.length));
+                out.put_u32(length(piece.offset));
+                out.extend_from_slice(piece.bytes);
+            }
             Self::Ask { joins } => out.push((*joins).into()),
             Self::Blank(Some(founding)) => encode_founding(founding, out),
             Self::Description(description) => {
@@ -145,8 +193,9 @@ impl<'a> Note<'a> {
 
     fn kind(&self) -> u8 {
         match self {
-            Self::Ping => PING,
-            Self::Pong => PONG,
+            Self::Ping(_) => PING,
+            Self::Pong(_) => PONG,
+            Self::Piece(_) => PIECE,
             Self::Ask { .. } => ASK,
             Self::Blank(_) => BLANK,
             Self::Description(_) => DESCRIPTION,
@@ -156,14 +205,21 @@ impl<'a> Note<'a> {
             Self::Member { word: Word::Offer { .. }, .. } => OFFER,
             Self::Member { word: Word::Fetch { .. }, .. } => FETCH,
             Self::Member { word: Word::Chunk { .. }, .. } => CHUNK,
+            Self::Member { word: Word::Busy { .. }, .. } => BUSY,
         }
     }
 
     /// `None` for a kind of a later version, which a rolling upgrade must get past.
     fn decode(kind: u8, mut body: Reader<'a>) -> Result<Option<Self>, Malformed> {
         Ok(Some(match kind {
-            PING => Self::Ping,
-            PONG => Self::Pong,
+            PING => Self::Ping(Pulse::decode(body)?),
+            PONG => Self::Pong(Pulse::decode(body)?),
+            PIECE => Self::Piece(Piece {
+                note: body.u64()?,
+                length: body.u32()? as usize,
+                offset: body.u32()? as usize,
+                bytes: body.0,
+            }),
             ASK => Self::Ask { joins: body.flag()? },
             BLANK if body.is_empty() => Self::Blank(None),
             BLANK => Self::Blank(Some(decode_founding(&mut body)?)),
@@ -174,9 +230,34 @@ impl<'a> Note<'a> {
                 is_complete: body.flag()?,
             })),
             ABSENT => Self::Absent,
-            RAFT..=CHUNK => Self::Member { identity: body.u64()?, word: Word::decode(kind, body)? },
+            RAFT..=CHUNK | BUSY => {
+                Self::Member { identity: body.u64()?, word: Word::decode(kind, body)? }
+            }
             _ => return Ok(None),
         }))
+    }
+}
+
+impl Pulse {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let Health { is_full, is_slow, missed } = &self.health;
+        out.put_u64(self.mark);
+        out.put_u64(self.date.0);
+        out.extend([*is_full, *is_slow].map(u8::from));
+        out.put_u32(length(missed.len()));
+        for node in missed {
+            out.put_u64(node.0);
+        }
+    }
+
+    fn decode(mut body: Reader<'_>) -> Result<Option<Self>, Malformed> {
+        if body.is_empty() {
+            return Ok(None);
+        }
+        let (mark, date) = (body.u64()?, WallTime(body.u64()?));
+        let (is_full, is_slow) = (body.flag()?, body.flag()?);
+        let missed = (0..body.u32()?).map(|_| body.node()).collect::<Result<_, _>>()?;
+        Ok(Some(Self { mark, date, health: Health { is_full, is_slow, missed } }))
     }
 }
 
@@ -200,6 +281,7 @@ impl<'a> Word<'a> {
                 out.put_u64(*transfer);
                 out.put_u64(*sequence);
             }
+            Self::Busy { transfer } => out.put_u64(*transfer),
             Self::Chunk { transfer, sequence, bytes } => {
                 out.put_u64(*transfer);
                 out.put_u64(*sequence);
@@ -221,6 +303,7 @@ impl<'a> Word<'a> {
                 merged: Index(body.u64()?),
             },
             FETCH => Self::Fetch { transfer: body.u64()?, sequence: body.u64()? },
+            BUSY => Self::Busy { transfer: body.u64()? },
             _ => Self::Chunk { transfer: body.u64()?, sequence: body.u64()?, bytes: body.0 },
         })
     }

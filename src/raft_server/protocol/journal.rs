@@ -4,10 +4,19 @@
 
 use std::collections::VecDeque;
 
-use sunstar_base::{GroupId, Index, Term};
+use sunstar_base::{GroupId, Index, Micros, Term, Time};
 use sunstar_raft::Message;
+use sunstar_raft::hosting::Fitness;
 
+use super::deadline::NEVER;
 use crate::parts::Record;
+
+/// Bytes of staged entries, past which this host proposes nothing. At twice as many it takes no commands from leaders.
+const STAGED_BYTES_MAX: usize = 16 << 20;
+/// Bytes of entries that a full disk still takes, so that the commands in flight can be committed and reads go on.
+const RESERVE_BYTES: usize = 4 << 20;
+/// Election timeouts after a stall in which this host takes no lane over. A slow disk stalls again with its next write.
+const SLOW_TIMEOUTS: u64 = 5;
 
 /// What a group does once all records before it are durable.
 pub(super) enum Sequel {
@@ -25,10 +34,25 @@ pub(super) struct Journal {
     /// While a write is in flight, the sequels that wait for it.
     after_write: Option<Vec<(GroupId, Sequel)>>,
     ready: VecDeque<(GroupId, Sequel)>,
+    staged_bytes: usize,
+    /// When the last write began.
+    began_at: Time,
+    is_stalled: bool,
+    /// Set during a stall, and for a while after it.
+    slow_until: Option<Time>,
+    /// While the disk is full: the bytes of entries that were staged since.
+    reserve_used: Option<usize>,
+    /// The writes that have completed, and the time that they took.
+    pub writes: u64,
+    pub write_time: Micros,
 }
 
 impl Journal {
     pub(super) fn stage(&mut self, log: GroupId, record: Record) {
+        if let Record::Entry(entry) = &record {
+            self.staged_bytes += entry.cost();
+            self.reserve_used = self.reserve_used.map(|used| used + entry.cost());
+        }
         self.staged.push((log, record));
     }
 
@@ -43,16 +67,65 @@ impl Journal {
         }
     }
 
-    pub(super) fn take_records(&mut self) -> Option<Vec<(GroupId, Record)>> {
+    pub(super) fn take_records(&mut self, now: Time) -> Option<Vec<(GroupId, Record)>> {
         if self.after_write.is_some() || self.staged.is_empty() {
             return None;
         }
+        (self.staged_bytes, self.began_at) = (0, now);
         self.after_write = Some(std::mem::take(&mut self.after_staged));
         Some(std::mem::take(&mut self.staged))
     }
 
-    pub(super) fn written(&mut self) {
+    pub(super) fn written(&mut self, now: Time) {
+        self.is_stalled = false;
+        self.writes += 1;
+        self.write_time.0 += now.since(self.began_at).0;
         self.ready.extend(self.after_write.take().expect("a write was in flight"));
+    }
+
+    /// Looks at the disk, once in a turn.
+    pub(super) fn review(&mut self, now: Time, election_timeout: Micros, is_full: bool) {
+        self.reserve_used = is_full.then(|| self.reserve_used.unwrap_or(0));
+        self.is_stalled |= now >= self.stalls_at(election_timeout);
+        if self.is_stalled {
+            self.slow_until = Some(now + Micros(SLOW_TIMEOUTS * election_timeout.0));
+        }
+        self.slow_until.take_if(|until| *until <= now);
+    }
+
+    /// When the write in flight comes to count as stalled.
+    pub(super) fn stalls_at(&self, election_timeout: Micros) -> Time {
+        if self.after_write.is_some() && !self.is_stalled {
+            Fitness::stalls_at(self.began_at, election_timeout)
+        } else {
+            NEVER
+        }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.reserve_used.is_some()
+    }
+
+    pub(super) fn is_slow(&self) -> bool {
+        self.slow_until.is_some()
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        !self.is_stalled && self.staged_bytes < STAGED_BYTES_MAX
+    }
+
+    pub(super) fn fitness(&self) -> Fitness {
+        if self.is_stalled {
+            Fitness::Stalled
+        } else if self.staged_bytes >= 2 * STAGED_BYTES_MAX
+            || self.reserve_used >= Some(RESERVE_BYTES)
+        {
+            Fitness::Saturated
+        } else if self.is_full() || self.is_slow() {
+            Fitness::Unfit
+        } else {
+            Fitness::Fit
+        }
     }
 
     pub(super) fn take_sequel(&mut self) -> Option<(GroupId, Sequel)> {

@@ -5,6 +5,7 @@
 //!
 //! Only the groups that got an input or reached a deadline take part in a turn, so idle groups cost nothing.
 
+pub(crate) mod assembly;
 pub(crate) mod calls;
 pub(crate) mod codec;
 mod context;
@@ -14,6 +15,7 @@ mod group;
 pub(crate) mod image;
 pub(crate) mod jobs;
 mod journal;
+mod link;
 pub(crate) mod machine;
 mod outbox;
 pub(crate) mod panics;
@@ -26,15 +28,17 @@ mod tests;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-use sunstar_base::{GroupId, Time, WallTime};
+use sunstar_base::{GroupId, Micros, Time, WallTime};
 
+use self::assembly::Assembly;
 use self::calls::{Done, Request};
 use self::context::{Context, Stopwatch};
 use self::deadline::NEVER;
-use self::frame::{Frame, Note, Sender, Word};
+use self::frame::{Frame, Note, Piece, Sender, Word};
 use self::group::Group;
 use self::jobs::{Job, Report};
 use self::outbox::Recipient;
+use self::peers::PeerEvent;
 use crate::api::config::HostConfig;
 use crate::api::error::{ConfigError, Error, Reason};
 use crate::api::members::Address;
@@ -43,9 +47,13 @@ use crate::parts::{Arrival, FailureDetector, Record};
 /// The most groups of which a rumour is kept.
 const RUMOURS_MAX: usize = 1 << 16;
 
+/// Election timeouts without a further piece, after which an incomplete note is given up.
+const ASSEMBLY_TIMEOUTS: u64 = 30;
+
 /// All groups of one host.
 pub(crate) struct Protocol {
     context: Context,
+    assembly: Assembly,
     groups: BTreeMap<GroupId, Group>,
     /// The groups that take part in this turn.
     touched: BTreeSet<GroupId>,
@@ -67,6 +75,7 @@ impl Protocol {
     ) -> Self {
         Self {
             context: Context::new(config, detector, seed, stopwatch),
+            assembly: Assembly::default(),
             groups: BTreeMap::new(),
             touched: BTreeSet::new(),
             timers: BinaryHeap::new(),
@@ -77,6 +86,7 @@ impl Protocol {
 
     pub(crate) fn begin_turn(&mut self, now: Time, wall: WallTime) {
         (self.context.now, self.context.wall) = (now, wall);
+        (self.context.outbox.now, self.context.outbox.pulse.date) = (now, wall);
     }
 
     pub(crate) fn request(&mut self, request: Request) {
@@ -125,7 +135,7 @@ impl Protocol {
 
     /// The records of the last [`Self::take_records`] are durable.
     pub(crate) fn written(&mut self) {
-        self.context.journal.written();
+        self.context.journal.written(self.context.now);
     }
 
     pub(crate) fn report(&mut self, id: GroupId, report: Report) {
@@ -134,8 +144,9 @@ impl Protocol {
         self.touched.insert(id);
     }
 
-    pub(crate) fn finish_turn(&mut self) {
+    pub(crate) fn finish_turn(&mut self, is_disk_full: bool) {
         let now = self.context.now;
+        self.watch_disk(is_disk_full);
         self.watch_peers();
         while let Some(&Reverse((due, id))) = self.timers.peek().filter(|next| next.0.0 <= now) {
             self.timers.pop();
@@ -161,7 +172,7 @@ impl Protocol {
 
     /// The next write, unless one is in flight.
     pub(crate) fn take_records(&mut self) -> Option<Vec<(GroupId, Record)>> {
-        self.context.journal.take_records()
+        self.context.journal.take_records(self.context.now)
     }
 
     pub(crate) fn take_jobs(&mut self) -> Vec<(GroupId, Job)> {
@@ -184,7 +195,11 @@ impl Protocol {
     /// When the next turn is due, if nothing arrives.
     pub(crate) fn deadline(&self) -> Time {
         let groups = self.timers.peek().map_or(NEVER, |next| next.0.0);
-        groups.min(self.context.peers.deadline())
+        let Context { now, journal, peers, election_timeout, heartbeat_interval, .. } =
+            &self.context;
+        // A storage does not wake its host when it has room again.
+        let look_at = if journal.is_full() { *now + *heartbeat_interval } else { NEVER };
+        groups.min(peers.deadline()).min(journal.stalls_at(*election_timeout)).min(look_at)
     }
 
     /// Whether the host was to stop, and all its groups have.
@@ -235,7 +250,7 @@ impl Protocol {
             let what = format_args!("dropped a frame from {node} at {address:?} for {to}");
             return self.context.complain(what);
         }
-        let pings = notes.iter().any(|(_, note)| matches!(note, Note::Ping));
+        let pings = notes.iter().any(|(_, note)| matches!(note, Note::Ping(_)));
         let is_peer = self.context.peers.heard(self.context.now, &sender, pings);
         self.tell_peer_events();
         for (id, note) in notes {
@@ -248,8 +263,14 @@ impl Protocol {
                     let what = format_args!("{address:?} claims to be {node}, which is elsewhere");
                     self.context.complain(what);
                 }
-                Note::Ping => self.context.outbox.send(sender.node, id, &Note::Pong),
-                Note::Pong => {
+                Note::Piece(piece) => self.take_piece(sender, &piece),
+                Note::Ping(pulse) => {
+                    self.context.outbox.answer_ping(sender.node, pulse.as_ref());
+                    self.context.peers.take_pulse(self.context.now, sender.node, pulse);
+                }
+                Note::Pong(pulse) => {
+                    self.context.outbox.take_pong(sender.node, pulse.as_ref());
+                    self.context.peers.take_pulse(self.context.now, sender.node, pulse);
                     self.context.peers.answered(self.context.now, sender.node);
                     self.tell_peer_events();
                 }
@@ -258,6 +279,17 @@ impl Protocol {
                     self.deliver(&sender, id, note);
                 }
             }
+        }
+    }
+
+    fn take_piece(&mut self, sender: Sender<'_>, piece: &Piece<'_>) {
+        let Some(bytes) = self.assembly.add(self.context.now, sender.life, piece) else { return };
+        match Frame::decode_notes(&bytes) {
+            Ok(mut notes) => {
+                notes.retain(|(_, note)| matches!(note, Note::Member { .. }));
+                self.receive(Frame { sender, to: None, notes });
+            }
+            Err(error) => self.context.complain(format_args!("dropped a note: {error}")),
         }
     }
 
@@ -274,21 +306,46 @@ impl Protocol {
         }
     }
 
+    fn watch_disk(&mut self, is_full: bool) {
+        let Context { now, journal, outbox, election_timeout, config, .. } = &mut self.context;
+        journal.review(*now, *election_timeout, is_full);
+        let (health, is_slow, node) = (&mut outbox.pulse.health, journal.is_slow(), config.node);
+        if (health.is_full, health.is_slow) == (is_full, is_slow) {
+            return;
+        }
+        (health.is_full, health.is_slow) = (is_full, is_slow);
+        match (is_full, is_slow) {
+            (true, _) => tracing::warn!(%node, "the disk is full: commands are refused"),
+            (_, true) => tracing::warn!(%node, "a write of the log has stalled: check the disk"),
+            _ => tracing::info!(%node, "the disk works again"),
+        }
+        self.touched.extend(self.groups.keys());
+    }
+
     fn watch_peers(&mut self) {
-        let Context { now, peers, outbox, .. } = &mut self.context;
+        let Context { now, election_timeout, peers, outbox, .. } = &mut self.context;
         if peers.is_roll_call_due(*now) {
+            self.assembly.expire(*now - Micros(ASSEMBLY_TIMEOUTS * election_timeout.0));
+            outbox.keep_links(|node| peers.address(node).is_some());
             for group in self.groups.values() {
                 group.each_member(|node| peers.keep(*now, node));
             }
         }
         for node in peers.take_pings(*now) {
-            outbox.send(node, GroupId(0), &Note::Ping);
+            outbox.ping(node);
+        }
+        if std::mem::take(&mut peers.has_news) {
+            self.touched.extend(self.groups.keys());
         }
         self.tell_peer_events();
     }
 
     fn tell_peer_events(&mut self) {
         for event in self.context.peers.take_events() {
+            self.context.outbox.pulse.health.missed = self.context.peers.missed().collect();
+            if let PeerEvent::Down(node) = event {
+                self.context.outbox.reset(node);
+            }
             self.each_group(|group, context| group.peer_event(context, event));
         }
     }

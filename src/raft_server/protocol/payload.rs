@@ -56,6 +56,10 @@ impl Draft {
         self.0.len()
     }
 
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.0
+    }
+
     /// The bytes for one attempt.
     pub(super) fn stamped(&mut self, ticket: Ticket) -> &[u8] {
         self.0[1..9].copy_from_slice(&ticket.origin.to_le_bytes());

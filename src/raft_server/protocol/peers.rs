@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use sunstar_base::{Micros, NodeId, Time};
+use sunstar_base::{Micros, NodeId, Time, WallTime};
 
 use super::deadline::NEVER;
-use super::frame::Sender;
+use super::frame::{Health, Pulse, Sender};
 use crate::api::config::HostConfig;
 use crate::api::members::Address;
 use crate::parts::FailureDetector;
@@ -39,6 +39,10 @@ pub(super) struct Peers {
     urgent: Vec<NodeId>,
     ping_at: Time,
     roll_call_at: Time,
+    /// The peers that have been down for an election timeout.
+    long_missed: Vec<NodeId>,
+    /// Whether `long_missed` or a peer's health has changed, so that leaders must look at their lanes.
+    pub has_news: bool,
 }
 
 struct Peer {
@@ -47,6 +51,9 @@ struct Peer {
     life: Option<u64>,
     /// The last `Up` or `Down` that the groups were told.
     told: Option<PeerEvent>,
+    told_at: Time,
+    /// Its last pulse, and when that came.
+    pulse: Option<(Pulse, Time)>,
     /// Before then it has had no time to answer, so its silence means nothing.
     excused_until: Time,
     kept_until: Time,
@@ -65,6 +72,8 @@ impl Peers {
             urgent: Vec::new(),
             ping_at: Time(0),
             roll_call_at: Time(0),
+            long_missed: Vec::new(),
+            has_news: false,
         }
     }
 
@@ -78,6 +87,38 @@ impl Peers {
 
     pub(super) fn is_up(&self, node: NodeId) -> bool {
         self.known.get(&node).is_some_and(Peer::is_up)
+    }
+
+    pub(super) fn missed(&self) -> impl Iterator<Item = NodeId> {
+        self.known
+            .iter()
+            .filter(|(_, peer)| matches!(peer.told, Some(PeerEvent::Down(_))))
+            .map(|(&node, _)| node)
+    }
+
+    pub(super) fn long_missed(&self) -> &[NodeId] {
+        &self.long_missed
+    }
+
+    /// What a peer last said of itself, unless it is down or sends no pulses.
+    pub(super) fn health(&self, node: NodeId) -> Option<&Health> {
+        self.pulse(node).map(|(pulse, _)| &pulse.health)
+    }
+
+    /// What a peer's wall clock shows, less the time that its pulse travelled.
+    pub(super) fn date(&self, now: Time, node: NodeId) -> Option<WallTime> {
+        self.pulse(node).map(|(pulse, at)| WallTime(pulse.date.0.saturating_add(now.since(*at).0)))
+    }
+
+    fn pulse(&self, node: NodeId) -> Option<&(Pulse, Time)> {
+        self.known.get(&node).filter(|peer| peer.is_up())?.pulse.as_ref()
+    }
+
+    pub(super) fn take_pulse(&mut self, now: Time, node: NodeId, pulse: Option<Pulse>) {
+        let Some(peer) = self.known.get_mut(&node) else { return };
+        self.has_news |=
+            peer.pulse.as_ref().map(|it| &it.0.health) != pulse.as_ref().map(|it| &it.health);
+        peer.pulse = pulse.map(|pulse| (pulse, now));
     }
 
     /// What a group that starts now has missed.
@@ -179,6 +220,9 @@ impl Peers {
         for &node in &all {
             self.judge(now, node);
         }
+        let is_long = |node: &NodeId| self.known[node].told_at + self.election_timeout <= now;
+        let long_missed = self.missed().filter(is_long).collect();
+        self.has_news |= std::mem::replace(&mut self.long_missed, long_missed) != self.long_missed;
         all.retain(|node| self.known[node].kept_until > now);
         all
     }
@@ -200,6 +244,8 @@ impl Peers {
             address: address.into(),
             life: None,
             told: None,
+            told_at: now,
+            pulse: None,
             excused_until: now + self.election_timeout,
             kept_until: now,
             remembered_until: now,
@@ -217,6 +263,7 @@ impl Peers {
             None => PeerEvent::Down(node),
         };
         if peer.told.replace(event) != Some(event) {
+            peer.told_at = now;
             self.events.push(event);
         }
     }

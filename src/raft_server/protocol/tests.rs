@@ -49,8 +49,8 @@ fn notes() -> Vec<Note<'static>> {
         Word::Chunk { transfer: 7, sequence: 8, bytes: b"xy" },
     ];
     let plain = [
-        Note::Ping,
-        Note::Pong,
+        Note::Ping(None),
+        Note::Pong(None),
         Note::Ask { joins: true },
         Note::Blank(None),
         Note::Blank(Some(charter().founding)),

@@ -9,10 +9,12 @@ use std::{fmt, io};
 
 use sunstar_base::GroupId;
 
-use super::simulation::{Simulation, Sleep};
+use super::simulation::Simulation;
 use crate::parts::{
     CHUNK_BYTES_MAX, Record, SnapshotReader, SnapshotWriter, Storage, StorageError, StoredLog,
 };
+
+const RESERVE_BYTES: usize = 16 << 20;
 
 /// What one host has stored. It outlives the host's crashes. Clones mean the same disk.
 #[derive(Clone)]
@@ -26,6 +28,9 @@ struct Shared {
     /// Differs between disks, and changes with each wipe.
     number: Cell<u64>,
     is_open: Cell<bool>,
+    is_hung: Cell<bool>,
+    /// While the disk is full: the bytes of entries that its reserve still takes.
+    reserve: Cell<Option<usize>>,
     fails_logs: Cell<bool>,
     fails_snapshots: Cell<bool>,
 }
@@ -65,6 +70,8 @@ impl Disk {
             snapshots: RefCell::default(),
             number: Cell::new(simulation.next_number()),
             is_open: Cell::new(false),
+            is_hung: Cell::new(false),
+            reserve: Cell::new(None),
             fails_logs: Cell::new(false),
             fails_snapshots: Cell::new(false),
         }))
@@ -97,9 +104,12 @@ impl Disk {
         self.0.number.get()
     }
 
-    /// Replaces all that is stored by a copy of what `source` holds now.
-    #[cfg(test)]
-    pub(crate) fn copy_from(&self, source: &Self) {
+    /// Replaces all that is stored by a copy of what `source` holds now. A disk goes back in time when you copy it to a new
+    /// one, and later back.
+    ///
+    /// # Panics
+    /// If it is open.
+    pub fn copy_from(&self, source: &Self) {
         assert!(!self.0.is_open.get(), "the disk is in use");
         self.0.logs.replace(source.0.logs.borrow().clone());
         self.0.snapshots.replace(source.0.snapshots.borrow().clone());
@@ -108,6 +118,16 @@ impl Disk {
     /// Sets how long each operation takes.
     pub fn set_latency(&self, latency: RangeInclusive<Duration>) {
         self.0.latency.replace(latency);
+    }
+
+    /// Keeps every operation from completing, or lets them go on.
+    pub fn set_hung(&self, is_hung: bool) {
+        self.0.is_hung.set(is_hung);
+    }
+
+    /// Fills the disk, or frees it. On a full disk snapshots fail, and the logs take 16 MiB more before their writes wait.
+    pub fn set_full(&self, is_full: bool) {
+        self.0.reserve.set(is_full.then_some(RESERVE_BYTES));
     }
 
     /// Makes writes to the logs fail, or work again. A failed one stops the host.
@@ -147,13 +167,25 @@ impl Disk {
             && own.filter_map(|(_, log)| log.as_ref()).all(|log| log.doubt.is_none())
     }
 
-    fn delay(&self) -> Sleep {
-        self.0.simulation.sleep(self.0.simulation.within(&self.0.latency.borrow()))
+    async fn delay(&self) {
+        let delay = self.0.simulation.sleep(self.0.simulation.within(&self.0.latency.borrow()));
+        delay.await;
+        self.wait_while(|| self.0.is_hung.get()).await;
+    }
+
+    async fn wait_while(&self, is_blocked: impl Fn() -> bool) {
+        while is_blocked() {
+            self.0.simulation.sleep(Duration::from_millis(10)).await;
+        }
     }
 
     async fn write_snapshot(&self) -> Result<(), StorageError> {
         self.delay().await;
-        if self.0.fails_snapshots.get() { Err(full("write a snapshot")) } else { Ok(()) }
+        if self.0.fails_snapshots.get() || self.0.reserve.get().is_some() {
+            Err(full("write a snapshot"))
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -194,8 +226,18 @@ impl Storage for MemoryStorage {
     async fn write(&self, records: Vec<(GroupId, Record)>) -> Result<(), StorageError> {
         let mut write = Write { disk: &self.0.0, records, is_complete: false };
         self.0.delay().await;
+        let size = |(_, record): &(_, Record)| {
+            if let Record::Entry(entry) = record { entry.cost() } else { 0 }
+        };
+        let (bytes, reserve) = (write.records.iter().map(size).sum(), &write.disk.reserve);
+        self.0.wait_while(|| reserve.get().is_some_and(|left| left < bytes)).await;
+        reserve.update(|left| left.map(|left| left - bytes));
         write.is_complete = !write.disk.fails_logs.get();
         if write.is_complete { Ok(()) } else { Err(full("write the log")) }
+    }
+
+    fn is_full(&self) -> bool {
+        self.0.0.reserve.get().is_some()
     }
 
     async fn create_snapshot(&self, group: GroupId) -> Result<MemoryWriter, StorageError> {

@@ -29,9 +29,9 @@ pub struct Faults {
     pub pauses: bool,
     /// Hosts are partitioned, or single links are cut one way.
     pub cuts: bool,
-    /// The network is slow, and drops, duplicates and reorders frames.
+    /// The network is slow or narrow, and drops, duplicates and reorders frames.
     pub bad_network: bool,
-    /// A disk is slow, or its writes fail.
+    /// A disk is slow, hangs or is full, or its writes fail.
     pub bad_disks: bool,
     /// A host restarts with an empty disk. That needs three voters, and waits until the last such host has recovered.
     pub lost_disks: bool,
@@ -164,6 +164,7 @@ impl<M: Replicated> Cluster<M> {
         let percent = || self.simulation.choose(vec![0, 2, 10, 30]).unwrap_or_default();
         self.network().set_conditions(Conditions {
             latency: Duration::ZERO..=self.up_to_timeouts(1) / 10,
+            bytes_per_second: self.simulation.chance(30).then(|| 20_000 << self.random(8)),
             drop_percent: percent(),
             duplicate_percent: percent(),
             late_percent: percent(),
@@ -173,9 +174,11 @@ impl<M: Replicated> Cluster<M> {
     }
 
     fn strike_disk(&self, node: NodeId) {
-        match self.random(4) {
+        match self.random(6) {
             0 => self.disk(node).fail_logs(true),
             1 => self.disk(node).fail_snapshots(true),
+            2 => self.disk(node).set_hung(true),
+            3 => self.disk(node).set_full(true),
             _ => self.disk(node).set_latency(Duration::ZERO..=self.up_to_timeouts(1) / 2),
         }
         self.later(move |cluster| cluster.mend_disk(node));
@@ -229,6 +232,8 @@ impl<M: Replicated> Cluster<M> {
 
     fn mend_disk(&self, node: NodeId) {
         let disk = self.disk(node);
+        disk.set_hung(false);
+        disk.set_full(false);
         disk.fail_logs(false);
         disk.fail_snapshots(false);
         disk.set_latency(Disk::LATENCY);

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use sunstar_base::Time;
+use sunstar_base::{Micros, Time};
 
 use super::simulation::{Simulation, Sleep};
 use crate::api::members::Address;
@@ -20,6 +20,8 @@ use crate::parts::{Arrival, FRAME_BYTES_MAX, Transport};
 pub struct Conditions {
     /// How long a frame takes.
     pub latency: RangeInclusive<Duration>,
+    /// How fast each host sends, to all others together. Its frames wait in one queue. `None` is without a limit.
+    pub bytes_per_second: Option<u64>,
     /// The share of frames that is lost. Some of the losses are reported as a broken connection.
     pub drop_percent: u8,
     /// The share of frames that arrives twice. The copy is late.
@@ -34,6 +36,7 @@ impl Default for Conditions {
     fn default() -> Self {
         Self {
             latency: Duration::from_micros(100)..=Duration::from_millis(1),
+            bytes_per_second: None,
             drop_percent: 0,
             duplicate_percent: 0,
             late_percent: 0,
@@ -70,6 +73,8 @@ struct Endpoint {
     inbox: BTreeMap<(Time, u64), Arrival>,
     /// For each source, when its last punctual frame arrives.
     queues: BTreeMap<Address, Time>,
+    /// When the last frame from here will have left.
+    busy_until: Time,
     waker: Option<Waker>,
     /// Rings for the first arrival.
     alarm: Option<Sleep>,
@@ -132,8 +137,10 @@ impl State {
         arrival: Arrival,
         is_late: bool,
     ) {
+        let leaves_at = self.endpoints.get(from).map_or(Time(0), |it| it.busy_until);
         let Some(endpoint) = self.endpoints.get_mut(to).filter(|it| it.is_bound) else { return };
-        let mut at = simulation.now() + simulation.within(&self.conditions.latency).into();
+        let mut at =
+            simulation.now().max(leaves_at) + simulation.within(&self.conditions.latency).into();
         if is_late {
             at = at + simulation.within(&self.conditions.lateness).into();
         } else if let Some(last) = endpoint.queues.get_mut(from) {
@@ -178,6 +185,11 @@ impl Transport for MemoryTransport {
         }
         if state.endpoints.get(to).is_some_and(|it| !it.is_bound && it.refuses) {
             return state.report(simulation, to, from);
+        }
+        if let Some(rate) = state.conditions.bytes_per_second {
+            let busy_until = &mut state.endpoints.get_mut(from).expect("it is bound").busy_until;
+            *busy_until = simulation.now().max(*busy_until)
+                + Micros(frame.len() as u64 * 1_000_000 / rate.max(1));
         }
         if simulation.chance(state.conditions.drop_percent) {
             if simulation.chance(20) {

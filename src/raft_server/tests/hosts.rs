@@ -49,7 +49,7 @@ fn a_thousand_idle_groups_send_only_pings_and_survive_a_host() {
         let pings = Rc::new(Cell::new(0));
         let seen = pings.clone();
         drop_notes(&cluster, move |_, note| {
-            assert!(matches!(note, Note::Ping | Note::Pong), "{note:?}");
+            assert!(matches!(note, Note::Ping(_) | Note::Pong(_)), "{note:?}");
             seen.update(|count| count + 1);
             false
         });
@@ -174,7 +174,7 @@ fn a_host_drops_frames_that_it_cannot_read_or_that_are_not_its_own() {
                 Some(to),
                 &mut frame,
             );
-            Note::Ping.encode(GROUP, &mut frame);
+            Note::Ping(None).encode(GROUP, &mut frame);
             Note::Absent.encode(GROUP, &mut frame);
             (0..=frame.len())
                 .for_each(|end| stranger.send(&cluster.address(N1), frame[..end].to_vec()));

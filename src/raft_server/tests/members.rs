@@ -167,7 +167,9 @@ fn a_removed_member_learns_it_falls_silent_and_can_come_back() {
             let notes = Rc::new(Cell::new(0));
             let seen = notes.clone();
             drop_notes(cluster, move |_, note| {
-                seen.update(|count| count + u32::from(!matches!(note, Note::Ping | Note::Pong)));
+                seen.update(|count| {
+                    count + u32::from(!matches!(note, Note::Ping(_) | Note::Pong(_)))
+                });
                 false
             });
             let removed = cluster.server(N1).await;

@@ -15,10 +15,11 @@ mod verdicts;
 
 use std::time::Duration;
 
-use sunstar_base::{GroupId, NodeId};
+use sunstar_base::{GroupId, NodeId, Time};
 
 use self::store::Store;
 use crate::parts::{Parts, TimeoutDetector};
+use crate::protocol::assembly::Assembly;
 use crate::protocol::frame::{Frame, Note};
 use crate::testing::{Cluster, ClusterConfig, Disk, VirtualClock};
 use crate::{Error, Host, HostConfig, Phase, Reason, Replicated, Status};
@@ -88,10 +89,21 @@ fn drop_notes<M: Replicated>(
     mut is_dropped: impl FnMut(&str, &Note<'_>) -> bool + 'static,
 ) {
     let trace = std::env::var("SUNSTAR_RAFT_SERVER_TRACE").map(|_| cluster.simulation().clone());
+    let mut assembly = Assembly::default();
     cluster.network().set_filter(move |to, frame| {
-        let Frame { sender, notes, .. } = Frame::decode(frame).expect("a host's own frame");
+        let Frame { sender, mut notes, .. } = Frame::decode(frame).expect("a host's own frame");
+        // A note in pieces shows with its last one.
+        let whole = notes.iter().find_map(|(_, note)| {
+            let Note::Piece(piece) = note else { return None };
+            assembly.add(Time(0), sender.life, piece)
+        });
+        notes.extend(
+            whole.iter().flat_map(|it| Frame::decode_notes(it).expect("a host's own note")),
+        );
         if let Ok(simulation) = &trace {
-            for (_, note) in notes.iter().filter(|it| !matches!(it.1, Note::Ping | Note::Pong)) {
+            for (_, note) in
+                notes.iter().filter(|it| !matches!(it.1, Note::Ping(_) | Note::Pong(_)))
+            {
                 eprintln!("{:?} {} to {to}: {note:?}", simulation.elapsed(), sender.node);
             }
         }

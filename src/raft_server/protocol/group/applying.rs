@@ -29,7 +29,7 @@ impl Replica {
             self.applying.budget = 0;
         }
         while self.applying.budget > 0
-            && let Some(merged) = self.merge.take_merged(context.wall)
+            && let Some(merged) = self.merge.take_merged(self.clock.read(context.now))
         {
             self.apply_entry(context, desk, merged)?;
         }

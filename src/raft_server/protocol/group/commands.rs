@@ -156,15 +156,15 @@ impl Commands {
         Batch { number: self.batches, draft, replies: Vec::new(), has_places: false, deadline }
     }
 
-    /// The size of the batch that may be sent next.
-    pub(super) fn next_bytes(&self, now: Time) -> Option<usize> {
+    /// The entry of the batch that may be sent next.
+    pub(super) fn next_draft(&self, now: Time) -> Option<&[u8]> {
         let may_send = now >= self.held_until && self.sent_bytes < SENT_BYTES_MAX;
-        self.queued.first_key_value().filter(|_| may_send).map(|(_, batch)| batch.draft.len())
+        self.queued.first_key_value().filter(|_| may_send).map(|(_, batch)| batch.draft.bytes())
     }
 
     /// Takes the next batch for a lane in this term. Returns the attempt's number, and the entry's bytes.
     pub(super) fn send(&mut self, lane: u16, term: Term) -> (u64, Bytes) {
-        let (_, mut batch) = self.queued.pop_first().expect("`next_bytes` has found one");
+        let (_, mut batch) = self.queued.pop_first().expect("`next_draft` has found one");
         self.attempts += 1;
         let ticket = Ticket { origin: self.origin, attempt: self.attempts };
         let payload = Bytes::copy_of(batch.draft.stamped(ticket));
@@ -272,6 +272,11 @@ impl Commands {
 
     pub(super) fn reject_queued(&mut self, reason: &Reason) {
         self.fail_queued(|_| true, reason);
+    }
+
+    /// Leaves the changes of members queued.
+    pub(super) fn reject_queued_commands(&mut self, reason: &Reason) {
+        self.fail_queued(|batch| batch.draft.holds_commands(), reason);
     }
 
     fn fail_queued(&mut self, is_meant: impl Fn(&Batch) -> bool, reason: &Reason) {

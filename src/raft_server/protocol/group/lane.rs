@@ -111,6 +111,13 @@ impl Lane {
         self.is_leader() && self.raft.transfer_target().is_none()
     }
 
+    /// Whether this server can ask another to append. Raft follows no proposal of a joiner that has not reached its own
+    /// admission in the log.
+    pub(super) fn forwards_proposals(&self) -> bool {
+        let is_member = self.raft.configuration().is_member(self.raft.config().node);
+        self.raft.leader().is_some() && !self.is_leader() && is_member
+    }
+
     pub(super) fn status(&self) -> LaneStatus {
         LaneStatus {
             leader: self.raft.leader(),

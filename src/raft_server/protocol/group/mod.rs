@@ -10,7 +10,10 @@ mod applying;
 mod commands;
 mod desk;
 mod inauguration;
+mod intake;
 mod lane;
+mod leaders;
+mod proposing;
 mod reads;
 mod replica;
 mod salvage;
@@ -18,6 +21,7 @@ mod seeker;
 mod snapshots;
 mod state;
 mod steering;
+mod time;
 mod transfers;
 
 use std::cell::OnceCell;
@@ -284,8 +288,11 @@ impl Group {
         if matches!(&self.stage, Stage::Running(replica) if replica.applying.has_backlog()) {
             self.desk.commands.await_machine(context.now, context.after_timeouts(1));
         }
-        let is_running = matches!(self.stage, Stage::Running(_));
-        let timeout = if is_running { Reason::TimedOut } else { Reason::NotFound };
+        let timeout = match &self.stage {
+            Stage::Running(_) if context.journal.is_full() => Reason::DiskFull,
+            Stage::Running(_) => Reason::TimedOut,
+            _ => Reason::NotFound,
+        };
         let has_expired = self.desk.commands.expire(context.now, &timeout)
             | self.desk.reads.expire(context.now, &timeout);
         let (mut due, mut may_end) = (NEVER, true);

@@ -9,7 +9,8 @@ use std::rc::Rc;
 
 use sunstar_base::{Bytes, GroupId, Index, Micros, NodeId, Term, Time};
 use sunstar_merge::{Merge, MergeConfig};
-use sunstar_raft::{Entry, EntryKind, Input, Message, Outcome, WaitFor};
+use sunstar_raft::hosting::LogClock;
+use sunstar_raft::{Entry, EntryKind, Input, Message, Outcome};
 
 use super::desk::Desk;
 use super::lane::{Lane, for_merge};
@@ -48,6 +49,9 @@ pub(super) struct Replica {
     /// Peers that are alive, but have said that this group does not run there. The lanes take them for down.
     absent: Vec<NodeId>,
     pub applying: Applying,
+    pub clock: LogClock,
+    /// When a leader next compares the clock with the voters' dates.
+    pub date_at: Time,
 }
 
 impl Replica {
@@ -78,6 +82,8 @@ impl Replica {
             snapshots: Snapshots::new(image),
             absent: Vec::new(),
             applying: Applying::default(),
+            clock: LogClock::default(),
+            date_at: context.now,
         };
         for event in context.peers.events_so_far() {
             replica.peer_event(context, event);
@@ -148,14 +154,21 @@ impl Replica {
     ) -> Result<(), Reason> {
         match word {
             Word::Raft { lane, message } if message.from == from => {
-                let Some(lane) = self.lanes.get_mut(usize::from(lane)) else { return Ok(()) };
-                lane.step(context, Input::Message(message));
+                let at = usize::from(lane);
+                if self
+                    .lanes
+                    .get(at)
+                    .is_none_or(|lane| self.fitness(context, lane).declines(&message.body))
+                {
+                    return Ok(());
+                }
+                self.lanes[at].step(context, Input::Message(message));
                 // At once, so that a proposal is appended in the term in which it was sent.
-                for proposal in std::mem::take(&mut lane.output.forwarded) {
-                    let stamp = self.merge.stamp(context.wall, lane.raft.last_timestamp());
-                    lane.raft.accept(context.now, stamp, proposal, &mut lane.output);
+                for proposal in std::mem::take(&mut self.lanes[at].output.forwarded) {
+                    self.take_forwarded(context, at, proposal);
                 }
             }
+            Word::Busy { transfer } => self.prolong_transfer(context, from, transfer),
             Word::Raft { .. } => {}
             Word::Fill { lane, stamp } => {
                 let lane = self.lanes.get_mut(usize::from(lane));
@@ -241,6 +254,7 @@ impl Replica {
             self.tick(context, at);
             self.lanes[at].announce(context);
         }
+        self.time(context);
         self.applying.begin_turn(context);
         loop {
             self.dispatch(context, desk);
@@ -262,36 +276,6 @@ impl Replica {
         }
         self.tend_snapshots(context, desk);
         Ok(())
-    }
-
-    /// Passes queued commands and reads to a lane: one that is led here, if there is one.
-    fn dispatch(&mut self, context: &Context, Desk { commands, reads, .. }: &mut Desk) {
-        if !commands.has_queued() && !reads.has_queued() {
-            return;
-        }
-        let led_here = self.lanes.iter().position(Lane::takes_proposals);
-        // Raft follows no proposal of a joiner that has not reached its own admission in the log.
-        let led_elsewhere = |lane: &Lane| {
-            lane.raft.leader().is_some()
-                && !lane.is_leader()
-                && lane.raft.configuration().is_member(context.node())
-        };
-        let Some(at) = led_here.or_else(|| self.lanes.iter().position(led_elsewhere)) else {
-            for lane in self.lanes.iter_mut().filter(|lane| lane.raft.leader().is_none()) {
-                // It fails, and makes Raft ask who leads: the leader of an idle group says nothing by itself.
-                _ = lane.raft.read(context.now, 0, &mut lane.output);
-            }
-            return;
-        };
-        let Lane { number, log, raft, output, .. } = &mut self.lanes[at];
-        while let Some(bytes) = commands.next_bytes(context.now)
-            && self.merge.admit(*log, bytes).is_ok()
-        {
-            let (attempt, payload) = commands.send(*number, raft.term());
-            let stamp = self.merge.stamp(context.wall, raft.last_timestamp());
-            raft.submit(context.now, stamp, payload, WaitFor::Committed, attempt, output);
-        }
-        reads.begin_round(context.now, |round| raft.read(context.now, round, output).is_ok());
     }
 
     /// Does what the lanes ask of their host, until they ask for nothing.
@@ -367,7 +351,7 @@ impl Replica {
             if entry.kind == EntryKind::Command {
                 desk.commands.committed(entry.index, &entry.payload);
             }
-            self.merge.committed(context.wall, lane.log, for_merge(entry));
+            self.merge.committed(self.clock.read(context.now), lane.log, for_merge(entry));
         }
         let requests = std::mem::take(&mut lane.output.snapshots);
         if let Some(index) = last {
@@ -385,7 +369,7 @@ impl Replica {
             return;
         }
         for lane in &self.lanes {
-            self.merge.appended(context.wall, lane.log, lane.raft.last_timestamp());
+            self.merge.appended(self.clock.read(context.now), lane.log, lane.raft.last_timestamp());
         }
         for at in 0..self.lanes.len() {
             let lane = &mut self.lanes[at];

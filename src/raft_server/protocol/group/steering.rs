@@ -1,4 +1,4 @@
-//! Brings the lanes to the members and the leaders that the roster names.
+//! Brings the lanes to the members that the roster names.
 //!
 //! Each lane's leader derives its next step from the roster and the configurations, so whoever leads finishes what
 //! was begun. A lane's leader must hear all other lanes, which gives three steps:
@@ -26,9 +26,6 @@ use crate::protocol::context::Context;
 use crate::protocol::deadline::NEVER;
 use crate::protocol::frame::{Description, Note, Sender};
 use crate::protocol::roster::{Change, Roster, configuration};
-
-/// The preferred leader takes over only if it lacks no more entries than this: proposals wait while it catches up.
-const HANDOVER_LAG_MAX: u64 = 64;
 
 /// Election timeouts between two ticks of a removed server's lane.
 const REST_TIMEOUTS: u64 = 60;
@@ -126,6 +123,7 @@ impl Replica {
 
     /// Takes the next step in each lane that is led here. Returns whether no lane has one left.
     fn change_members(&mut self, context: &Context) -> bool {
+        let time = self.time(context);
         let merged: Vec<_> = self.lanes.iter().map(|lane| &lane.merged).collect();
         let logged: Vec<_> = self.lanes.iter().map(|lane| lane.raft.configuration()).collect();
         let step = |own: &&Configuration| next_step(&self.roster.members, own, &merged, &logged);
@@ -137,48 +135,12 @@ impl Replica {
             let point = self.merge.point(lane.log).expect("every lane takes part");
             if let Some(target) = target.filter(|_| point.index >= lane.raft.configuration_index())
             {
-                let stamp = self.merge.stamp(context.wall, lane.raft.last_timestamp());
+                let stamp = self.merge.stamp(time, lane.raft.last_timestamp());
                 // Raft refuses unless this member leads and may begin a change. The next input tries again.
                 _ = lane.raft.change_members(context.now, stamp, &target, &mut lane.output);
             }
         }
         is_settled
-    }
-
-    /// Who is to take over a lane that is led here.
-    fn successor(&self, context: &Context, lane: &Lane) -> Option<NodeId> {
-        if !lane.takes_proposals() {
-            return None;
-        }
-        if lane.is_leaving {
-            return lane.raft.successor(|node| self.reaches(context, node));
-        }
-        lane.raft.config().preferred_leader.filter(|&node| {
-            // The first commit of a term sets `balance_at`. Before it, the preferred one may be just leaving.
-            node != context.node()
-                && lane.committed_term == lane.raft.term()
-                && self.reaches(context, node)
-                && self.lanes.iter().all(|lane| lane.raft.configuration().is_incoming(node))
-        })
-    }
-
-    fn move_leader(&mut self, context: &Context, at: usize) {
-        let Some(successor) = self.successor(context, &self.lanes[at]) else { return };
-        let lane = &mut self.lanes[at];
-        if lane.is_leaving {
-            lane.is_handed_over |=
-                lane.raft.transfer(context.now, successor, &mut lane.output).is_ok();
-        } else if context.now >= lane.balance_at {
-            let is_ready = lane.raft.lag(successor).is_some_and(|lag| lag <= HANDOVER_LAG_MAX);
-            let has_begun =
-                is_ready && lane.raft.transfer(context.now, successor, &mut lane.output).is_ok();
-            // A transfer that fails stops proposals for an election timeout, so the next one is a long way off.
-            lane.balance_at = if has_begun {
-                context.after_timeouts(10)
-            } else {
-                context.now + context.heartbeat_interval
-            };
-        }
     }
 
     fn answer_waiters(&mut self, context: &Context) {
@@ -212,10 +174,8 @@ impl Replica {
 
     pub(super) fn steering_deadline(&self, context: &Context) -> Time {
         let ask_at = self.wants_description(context.node()).then_some(self.steering.ask_at);
-        let is_due = |lane: &&Lane| !lane.is_leaving && self.successor(context, lane).is_some();
-        let handovers = self.lanes.iter().filter(is_due).map(|lane| lane.balance_at);
         let waiters = self.steering.waiters.iter().map(|waiter| waiter.deadline);
-        handovers.chain(waiters).chain(ask_at).fold(NEVER, Time::min)
+        self.handovers_due(context).chain(waiters).chain(ask_at).fold(NEVER, Time::min)
     }
 
     pub(super) fn describe(
@@ -312,20 +272,6 @@ impl Replica {
             .complain(format_args!("{node} at {address:?} belongs to another group named {group}"));
         context.outbox.reply(sender, self.id, &Note::Absent);
         Ok(())
-    }
-
-    /// Begins to stop: hands the lanes over, and stands for no election.
-    pub(super) fn leave(&mut self) {
-        for lane in &mut self.lanes {
-            lane.is_leaving = true;
-            lane.update_bar();
-        }
-    }
-
-    /// Whether each lane that was handed over has its next leader, which may have needed this member's vote.
-    pub(super) fn has_handed_over(&self) -> bool {
-        let has_successor = |lane: &Lane| lane.raft.leader().is_some() && !lane.is_leader();
-        self.lanes.iter().filter(|lane| lane.is_handed_over).all(has_successor)
     }
 }
 

@@ -4,12 +4,14 @@
 //!   leader ──Offer──▶ follower ──Fetch(n)──▶ leader ──Chunk(n)──▶ follower ──Fetch(n + 1)──▶ …
 //! ```
 //! The follower pulls, so it sets the pace, and a lost frame costs only a repeated fetch. Raft repeats the offer until
-//! the follower has caught up, so either side may give a transfer up without a word.
+//! the follower has caught up, so either side may give a transfer up without a word. A side that needs long, for its
+//! link or its state machine, says that it is busy.
 
-use sunstar_base::{Index, NodeId};
+use sunstar_base::{Index, Micros, NodeId};
 use sunstar_raft::Input;
 
 use super::desk::Desk;
+use super::lane::Lane;
 use super::replica::Replica;
 use super::state::snapshots::Writing;
 use super::state::transfers::{Fetching, Sending};
@@ -20,9 +22,14 @@ use crate::protocol::deadline::NEVER;
 use crate::protocol::frame::Word;
 use crate::protocol::image::{Contents, Header};
 use crate::protocol::jobs::{Job, Pipe};
+use crate::protocol::link::Subject;
 
 /// Election timeouts without a word from the other side, after which a transfer is given up.
 const SILENCE_TIMEOUTS: u64 = 10;
+
+/// The log that is kept for a transfer: this multiple of `log_bytes` and the snapshot, and at least so many bytes.
+const KEPT_RATIO: u64 = 4;
+const KEPT_BYTES_MIN: u64 = 64 << 20;
 
 impl Replica {
     pub(super) fn offer_snapshot(&self, context: &mut Context, at: usize, to: NodeId) {
@@ -61,7 +68,8 @@ impl Replica {
                 is_whole: false,
                 merged,
                 pipe: None,
-                asked: None,
+                silent_since: None,
+                again_at: context.now,
             });
         }
     }
@@ -74,11 +82,12 @@ impl Replica {
         bytes: &[u8],
     ) -> Result<(), Reason> {
         let Writing::Fetching(fetching) = &mut self.snapshots.writing else { return Ok(()) };
-        let is_next = number == (fetching.transfer, fetching.sequence) && fetching.asked.is_some();
+        let is_next =
+            number == (fetching.transfer, fetching.sequence) && fetching.silent_since.is_some();
         if !is_next || bytes.len() > CHUNK_BYTES_MAX {
             return Ok(());
         }
-        (fetching.sequence, fetching.asked) = (fetching.sequence + 1, None);
+        (fetching.sequence, fetching.silent_since) = (fetching.sequence + 1, None);
         fetching.is_whole = bytes.is_empty();
         if let Some(pipe) = &fetching.pipe {
             if fetching.merged <= self.merge.index() && self.machine.stored().is_some() {
@@ -128,7 +137,8 @@ impl Replica {
                     unbegun: Some(theirs),
                     count,
                     last,
-                    is_next_wanted: true,
+                    is_next_wanted: false,
+                    lag: u64::MAX,
                     ends_at,
                 },
             );
@@ -137,14 +147,53 @@ impl Replica {
             return;
         };
         sending.ends_at = context.after_timeouts(SILENCE_TIMEOUTS);
+        // A former leader may have handed over because its disk hangs, and must let the follower go to the next.
+        let is_reading = sending.is_next_wanted
+            && !sending.pipe.is_over()
+            && self.lanes.iter().any(Lane::is_leader);
         sending.is_next_wanted |= sequence == sending.count;
-        if sending.count.checked_sub(1) == Some(sequence) {
+        if is_reading || context.outbox.carries(from, Subject::Chunk { transfer, sequence }) {
+            self.send(context, from, Word::Busy { transfer });
+        } else if sending.count.checked_sub(1) == Some(sequence) {
             self.send_last_chunk(context, from);
         }
     }
 
+    /// The other end of a transfer is still at work.
+    pub(super) fn prolong_transfer(&mut self, context: &Context, from: NodeId, transfer: u64) {
+        if let Some(sending) =
+            self.snapshots.sendings.get_mut(&from).filter(|it| it.transfer == transfer)
+        {
+            sending.ends_at = context.after_timeouts(SILENCE_TIMEOUTS);
+        } else if let Writing::Fetching(fetching) = &mut self.snapshots.writing
+            && fetching.transfer == transfer
+        {
+            fetching.silent_since = fetching.silent_since.and(Some(context.now));
+        }
+    }
+
+    /// A sending keeps the log after its snapshot. So it outlasts its transfer while the follower gains on that log, and
+    /// ends early once a new snapshot would be far cheaper than the log.
+    fn end_sendings(&mut self, context: &Context) {
+        let (lanes, stored) = (&self.lanes, &self.snapshots.stored);
+        self.snapshots.sendings.retain(|&node, sending| {
+            let kept = lanes.iter().map(|lane| lane.raft.entries_bytes() as u64).sum::<u64>();
+            let state = stored.bytes.max(sending.count * CHUNK_BYTES_MAX as u64);
+            let usual = context.config.log_bytes.saturating_add(state).saturating_mul(KEPT_RATIO);
+            if kept > usual.max(KEPT_BYTES_MIN) && sending.cut.index < stored.header.cut.index {
+                return false;
+            }
+            if sending.ends_at > context.now {
+                return true;
+            }
+            let lag = lanes.iter().filter_map(|lane| lane.raft.lag(node)).sum();
+            sending.ends_at = context.after_timeouts(SILENCE_TIMEOUTS);
+            sending.is_whole() && (1..std::mem::replace(&mut sending.lag, lag)).contains(&lag)
+        });
+    }
+
     pub(super) fn tend_transfers(&mut self, context: &mut Context, desk: &mut Desk) {
-        self.snapshots.sendings.retain(|_, sending| sending.ends_at > context.now);
+        self.end_sendings(context);
         self.begin_sendings(context, desk);
         let mut served = Vec::new();
         for (&node, sending) in self.snapshots.sendings.iter_mut().filter(|it| it.1.is_next_wanted)
@@ -196,20 +245,23 @@ impl Replica {
 
     fn fetch_next(&mut self, context: &mut Context) {
         let Writing::Fetching(fetching) = &mut self.snapshots.writing else { return };
-        let gives_up_at = match fetching.asked {
-            None if fetching.is_whole
-                || fetching.pipe.as_ref().is_some_and(|it| !it.has_room()) =>
-            {
-                return;
-            }
-            None => context.after_timeouts(SILENCE_TIMEOUTS),
-            Some((again_at, _)) if context.now < again_at => return,
-            Some((_, gives_up_at)) => gives_up_at,
-        };
-        let is_repeat = fetching.asked.replace((context.after_timeouts(1), gives_up_at)).is_some();
         let (from, transfer, sequence) = (fetching.from, fetching.transfer, fetching.sequence);
+        let is_busy = fetching.is_whole || fetching.pipe.as_ref().is_some_and(|it| !it.has_room());
+        let is_repeat = fetching.silent_since.is_some();
+        if (is_busy || is_repeat) && context.now < fetching.again_at {
+            return;
+        }
+        if is_busy {
+            fetching.again_at = context.after_timeouts(1);
+            return self.send(context, from, Word::Busy { transfer });
+        }
+        // The pauses double, since a leader before 0.1.5 answers each repeat with a copy.
+        let silence = context.now.since(*fetching.silent_since.get_or_insert(context.now));
+        let left =
+            Micros((SILENCE_TIMEOUTS * context.election_timeout.0).saturating_sub(silence.0));
+        fetching.again_at = context.now + silence.max(context.election_timeout).min(left);
         let has_job = fetching.pipe.is_some();
-        if context.now >= gives_up_at || is_repeat && !self.reaches(context, from) {
+        if left.0 == 0 || is_repeat && !self.reaches(context, from) {
             self.snapshots.writing = if has_job { Writing::Abandoned } else { Writing::Nothing };
         } else {
             self.send(context, from, Word::Fetch { transfer, sequence });

@@ -14,6 +14,9 @@ use crate::protocol::image::Image;
 /// The least bytes of log between two snapshots, however many groups share the host.
 const LOG_BYTES_MIN: u64 = 16 << 10;
 
+/// Bytes of log that may follow while a machine on disk syncs.
+const OVERDUE_BYTES: u64 = 64 << 20;
+
 pub(crate) struct Snapshots {
     pub stored: Image,
     pub writing: Writing,
@@ -57,7 +60,15 @@ impl Snapshots {
 
     /// Waiting for a log of the snapshot's size bounds the bytes written for each byte of commands.
     pub(crate) fn is_due(&self, context: &Context) -> bool {
-        self.is_unreadable || self.log_bytes >= log_share(context).max(self.stored.bytes)
+        let usual = log_share(context).max(self.stored.bytes);
+        // Only a snapshot frees the log on a full disk.
+        let least = if context.journal.is_full() { usual.min(LOG_BYTES_MIN) } else { usual };
+        self.is_unreadable || self.log_bytes >= least
+    }
+
+    /// Whether the log has grown far past the size at which a snapshot was due.
+    pub(crate) fn is_overdue(&self, context: &Context) -> bool {
+        self.log_bytes > OVERDUE_BYTES && self.log_bytes - OVERDUE_BYTES > log_share(context)
     }
 
     pub(crate) fn deadline(&self, context: &Context) -> Time {

@@ -3,7 +3,6 @@
 use sunstar_base::{Index, NodeId, Time};
 use sunstar_merge::Cut;
 
-use crate::protocol::deadline::NEVER;
 use crate::protocol::jobs::Pipe;
 
 pub(crate) struct Fetching {
@@ -16,8 +15,10 @@ pub(crate) struct Fetching {
     pub merged: Index,
     /// To the job, which begins with the header.
     pub pipe: Option<Pipe>,
-    /// While the next chunk is asked for: when to ask again, and when to give up.
-    pub asked: Option<(Time, Time)>,
+    /// While the next chunk is asked for: since when nothing was heard of it.
+    pub silent_since: Option<Time>,
+    /// When the leader is next asked again, or told that this member is busy.
+    pub again_at: Time,
 }
 
 pub(crate) struct Sending {
@@ -32,15 +33,22 @@ pub(crate) struct Sending {
     pub last: Vec<u8>,
     pub is_next_wanted: bool,
     pub ends_at: Time,
+    /// After the transfer: the entries that the follower lacked when `ends_at` was last reached.
+    pub lag: u64,
 }
 
 impl Fetching {
     pub(crate) fn deadline(&self) -> Time {
-        self.asked.map_or(NEVER, |(again_at, _)| again_at)
+        self.again_at
     }
 }
 
 impl Sending {
+    /// Whether the chunk that ends the snapshot has left.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.count > 0 && self.last.is_empty()
+    }
+
     pub(crate) fn deadline(&self) -> Time {
         self.ends_at
     }

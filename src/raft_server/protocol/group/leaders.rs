@@ -1,0 +1,99 @@
+//! When a leader hands its lane over, and to whom.
+//!
+//! In this order: a server that stops, a host whose disk or machine does not keep up, a leader beside a broken link, and
+//! any leader but the preferred one.
+
+use sunstar_base::{NodeId, Time};
+use sunstar_merge::Connectivity;
+
+use super::lane::Lane;
+use super::replica::Replica;
+use crate::protocol::context::Context;
+
+/// The preferred leader takes over only if it lacks no more entries than this: proposals wait while it catches up.
+const HANDOVER_LAG_MAX: u64 = 64;
+
+impl Replica {
+    pub(super) fn move_leader(&mut self, context: &Context, at: usize) {
+        let Some(successor) = self.successor(context, &self.lanes[at]) else { return };
+        let lane = &mut self.lanes[at];
+        if lane.is_leaving {
+            lane.is_handed_over |=
+                lane.raft.transfer(context.now, successor, &mut lane.output).is_ok();
+        } else if context.now >= lane.balance_at {
+            let is_ready = lane.raft.lag(successor).is_some_and(|lag| lag <= HANDOVER_LAG_MAX);
+            let has_begun =
+                is_ready && lane.raft.transfer(context.now, successor, &mut lane.output).is_ok();
+            // A transfer that fails stops proposals for an election timeout, so the next one is a long way off.
+            lane.balance_at = if has_begun {
+                context.after_timeouts(10)
+            } else {
+                context.now + context.heartbeat_interval
+            };
+        }
+    }
+
+    pub(super) fn handovers_due(&self, context: &Context) -> impl Iterator<Item = Time> {
+        let is_due =
+            move |lane: &&Lane| !lane.is_leaving && self.successor(context, lane).is_some();
+        self.lanes.iter().filter(is_due).map(|lane| lane.balance_at)
+    }
+
+    /// Who is to take over a lane that is led here.
+    fn successor(&self, context: &Context, lane: &Lane) -> Option<NodeId> {
+        if !lane.takes_proposals() {
+            return None;
+        }
+        let (own, peers) = (context.node(), &context.peers);
+        let is_fit = |node| {
+            self.reaches(context, node)
+                && peers.health(node).is_none_or(|it| !it.is_full && !it.is_slow)
+        };
+        if lane.is_leaving {
+            return lane
+                .raft
+                .successor(is_fit)
+                .or_else(|| lane.raft.successor(|node| self.reaches(context, node)));
+        }
+        // The first commit of a term sets `balance_at`. Before it, the preferred one may be just leaving.
+        if lane.committed_term != lane.raft.term() {
+            return None;
+        }
+        let may_lead = |node| {
+            node != own
+                && is_fit(node)
+                && self.lanes.iter().all(|lane| lane.raft.configuration().is_incoming(node))
+        };
+        if context.journal.is_full() || context.journal.is_slow() || self.awaits_sync(context) {
+            return lane.raft.successor(may_lead);
+        }
+        let preferred = lane.raft.config().preferred_leader.filter(|&node| may_lead(node));
+        if self.lanes.len() == 1 {
+            return preferred;
+        }
+        let missed_by = |node| {
+            if node == own {
+                Some(peers.long_missed())
+            } else {
+                peers.health(node).map(|it| &it.missed[..])
+            }
+        };
+        let links = Connectivity { voters: &lane.raft.configuration().voters, missed_by };
+        let preferred = preferred.filter(|&node| links.broken_links(node).unwrap_or(0) == 0);
+        preferred.or_else(|| links.better_leader(own, may_lead))
+    }
+
+    /// Begins to stop: hands the lanes over, and stands for no election.
+    pub(super) fn leave(&mut self) {
+        for lane in &mut self.lanes {
+            lane.is_leaving = true;
+            lane.update_bar();
+        }
+    }
+
+    /// Whether each lane that was handed over has its next leader, which may have needed this member's vote.
+    pub(super) fn has_handed_over(&self) -> bool {
+        let has_successor = |lane: &Lane| lane.raft.leader().is_some() && !lane.is_leader();
+        self.lanes.iter().filter(|lane| lane.is_handed_over).all(has_successor)
+    }
+}
