@@ -75,7 +75,8 @@ impl HostConfig {
 /// Which group a server belongs to, and how it finds the group if its storage is empty.
 ///
 /// A server that has stored the group reads the members from there. So a program may pass the same `GroupConfig` at
-/// every start, also after the members have changed.
+/// every start, also after the members have changed. While the server finds no leader, it also tries the addresses
+/// that are given here.
 #[derive(Clone, Debug)]
 pub struct GroupConfig {
     pub(crate) group: GroupId,
@@ -133,6 +134,17 @@ impl GroupConfig {
         match &self.origin {
             Origin::Found(founding) => founding.check(),
             Origin::Join(contacts) => contacts.iter().try_for_each(Address::check),
+        }
+    }
+}
+
+impl Origin {
+    pub(crate) fn addresses(&self) -> Vec<Address> {
+        match self {
+            Self::Found(founding) => {
+                founding.members.all().map(|(_, address)| address.clone()).collect()
+            }
+            Self::Join(contacts) => contacts.clone(),
         }
     }
 }

@@ -80,6 +80,21 @@ pub enum Reason {
     /// A later change of the members, or of the leader, took this one's place before it was complete.
     #[error("a later change took its place")]
     Superseded,
+    /// The leader's state machine has refused a change of the members, with this error.
+    #[error("the state machine has vetoed the change: {0}")]
+    Vetoed(String),
+    /// A conditional change has found these members, and not the expected ones.
+    #[error("the members are {0}, which the change did not expect: decide again from those")]
+    MembersDiffer(Members),
+    /// This member runs a version of the library that would ignore a change's condition.
+    #[error("{0} runs a version without conditional changes: upgrade it first")]
+    OlderMember(NodeId),
+    /// This host has deleted its copy of a group that went on with these members, and does not found it again.
+    #[error(
+        "the group went on with {0} when this host deleted its copy: call those. To found a new group of this ID, \
+         call Host::forget first"
+    )]
+    Moved(Members),
     /// The group does not list this host.
     #[error("this host is not a member of the group: call a member, or have one add this host")]
     NotAMember,
@@ -134,6 +149,31 @@ pub enum ConfigError {
         /// Its length.
         bytes: usize,
     },
+    /// The transport can never reach an address.
+    #[error("the address \"{address}\" is malformed: {rule}")]
+    #[non_exhaustive]
+    AddressForm {
+        /// The address.
+        address: Address,
+        /// What the transport says that it must look like.
+        rule: String,
+    },
+    /// Two groups of this host would know one node ID at two addresses.
+    #[error(
+        "{node} is at {address} in this host's group {group}: list that address, or give the other host an ID of its own"
+    )]
+    #[non_exhaustive]
+    SharedNode {
+        /// The ID.
+        node: NodeId,
+        /// Its address in the other group.
+        address: Address,
+        /// That group.
+        group: GroupId,
+    },
+    /// An import would replace this host's copy of a group.
+    #[error("this host has data of {0}: import under another ID, or delete that data first")]
+    Stored(GroupId),
     /// A member in a list is not `ID=ADDRESS`.
     #[error("{0:?} is no member: write it as 1=host:port, or as learner:1=host:port")]
     MemberSyntax(String),

@@ -36,6 +36,14 @@ impl Status {
     pub fn leader(&self) -> Option<NodeId> {
         self.lanes.first().and_then(|lane| lane.leader)
     }
+
+    /// Ranks the survivors of a lost majority: the term of the log's last entry, then its index, each summed over the lanes.
+    /// With one lane, the highest has every answered command that any survivor has.
+    pub fn recency(&self) -> (u64, u64) {
+        self.lanes.iter().fold((0, 0), |(terms, indices), lane| {
+            (terms + lane.last_term, indices + lane.last_index)
+        })
+    }
 }
 
 /// What a server is doing.
@@ -64,4 +72,6 @@ pub struct LaneStatus {
     pub commit_index: u64,
     /// The last entry of this server's log.
     pub last_index: u64,
+    /// The term of that entry.
+    pub last_term: u64,
 }

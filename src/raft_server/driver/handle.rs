@@ -5,6 +5,7 @@ use std::marker::PhantomData;
 
 use sunstar_base::{GroupId, NodeId};
 
+use super::events::Events;
 use super::host::Host;
 use super::hosted::Hosted;
 use super::inlet::{Pending, Remote};
@@ -14,8 +15,9 @@ use crate::api::disk_machine::{DiskStateMachine, OnDisk};
 use crate::api::error::{Error, Reason};
 use crate::api::machine::{BoxError, Replicated, StateMachine};
 use crate::api::members::{Address, Members};
+use crate::api::metrics::Metrics;
 use crate::api::status::Status;
-use crate::protocol::calls::{Call, Done, Request, ending};
+use crate::protocol::calls::{Call, Done, Request};
 use crate::protocol::panics::isolate;
 use crate::protocol::roster::Change;
 
@@ -92,10 +94,12 @@ impl HostHandle {
 
     /// See [`Host::delete`].
     pub fn delete(&self, group: GroupId) -> Pending<()> {
-        self.remote.visit(move |host, done| match host {
-            Ok(host) => host.delete_then(group, done),
-            Err(reason) => done(Err(Error::Rejected(reason))),
-        })
+        self.request(move |done| Request::Delete { group, keeps_tombstone: true, done })
+    }
+
+    /// See [`Host::forget`].
+    pub fn forget(&self, group: GroupId) -> Pending<()> {
+        self.request(move |done| Request::Delete { group, keeps_tombstone: false, done })
     }
 
     /// See [`Host::salvage`]. `query` gets the state, on the host's thread.
@@ -116,9 +120,16 @@ impl HostHandle {
 
     /// See [`Host::stop`].
     pub fn stop(&self) -> Pending<()> {
+        self.request(Request::Stop)
+    }
+
+    pub(super) fn request(
+        &self,
+        make: impl FnOnce(Done<()>) -> Request + Send + 'static,
+    ) -> Pending<()> {
         self.remote.visit(|host, done| match host {
-            Ok(host) => host.mailbox().push(Request::Stop(done)),
-            Err(reason) => done(ending(&reason)),
+            Ok(host) => host.mailbox().push(make(done)),
+            Err(reason) => make(done).fail(Error::Rejected(reason)),
         })
     }
 }
@@ -194,6 +205,11 @@ impl<M: Replicated> Handle<M> {
         self.change(Change::Members(members))
     }
 
+    /// See [`Server::change_members_from`].
+    pub fn change_members_from(&self, expected: Members, members: Members) -> Pending<()> {
+        self.call(|done| Call::Change(Change::Members(members), Some(Box::new(expected)), done))
+    }
+
     /// See [`Server::add_voter`].
     pub fn add_voter(&self, node: NodeId, address: impl Into<Address>) -> Pending<()> {
         self.change(Change::Voter(node, address.into()))
@@ -229,6 +245,18 @@ impl<M: Replicated> Handle<M> {
         self.call(Call::Status)
     }
 
+    /// See [`Server::metrics`].
+    pub fn metrics(&self) -> Pending<Metrics> {
+        self.call(Call::Metrics)
+    }
+
+    /// See [`Server::events`].
+    pub fn events(&self) -> Events {
+        let (sender, events) = Events::new();
+        drop(self.call::<()>(|_| Call::Subscribe(sender)));
+        events
+    }
+
     /// See [`Server::stop`].
     pub fn stop(&self) -> Pending<()> {
         self.call(Call::Stop)
@@ -240,10 +268,10 @@ impl<M: Replicated> Handle<M> {
     }
 
     fn change(&self, change: Change) -> Pending<()> {
-        self.call(|done| Call::Change(change, done))
+        self.call(|done| Call::Change(change, None, done))
     }
 
-    fn call<T: Send + 'static>(
+    pub(super) fn call<T: Send + 'static>(
         &self,
         make: impl FnOnce(Done<T>) -> Call + Send + 'static,
     ) -> Pending<T> {

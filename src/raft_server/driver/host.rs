@@ -50,17 +50,28 @@ impl Host {
 
     /// Removes all that this host has stored of a group whose server is stopped. The group's members do not change.
     ///
+    /// A founder keeps a small note if the group has gone on with other voters, so that it does not found the group again.
+    ///
     /// # Errors
     /// If the group runs here, or the storage fails.
     pub fn delete(&self, group: GroupId) -> impl Future<Output = Result<(), Error>> + use<> {
-        ask(|done| self.delete_then(group, done))
+        ask(|done| self.mailbox().push(Request::Delete { group, keeps_tombstone: true, done }))
+    }
+
+    /// As [`delete`](Self::delete), and removes its note too. Call it only for a group that exists nowhere any more.
+    ///
+    /// # Errors
+    /// As for [`delete`](Self::delete).
+    pub fn forget(&self, group: GroupId) -> impl Future<Output = Result<(), Error>> + use<> {
+        ask(|done| self.mailbox().push(Request::Delete { group, keeps_tombstone: false, done }))
     }
 
     /// Returns the state that this host's storage leads to, for a group that has lost its majority. Its server must be
     /// stopped. The storage does not change.
     ///
     /// The state has every command that this host has stored. So it may lack answered ones that did not reach this host,
-    /// and have others that were never committed.
+    /// and have others that were never committed. Take the survivor with the highest
+    /// [`Status::recency`](crate::Status::recency).
     ///
     /// # Errors
     /// If the group runs here, or its stored data is missing or damaged.
@@ -94,10 +105,6 @@ impl Host {
         let salvaged =
             move |result: Result<(), Error>| done(result.map(|()| state.replace(stand_in)));
         self.mailbox().push(Request::Salvage(group, machine, Box::new(salvaged)));
-    }
-
-    pub(super) fn delete_then(&self, group: GroupId, done: Done<()>) {
-        self.mailbox().push(Request::Delete(group, done));
     }
 
     /// The host's future has ended.

@@ -3,12 +3,15 @@
 use std::future::poll_fn;
 use std::rc::Rc;
 
+use futures_channel::mpsc;
+use futures_lite::StreamExt;
 use sunstar_base::{GroupId, Index, Term};
 
 use super::records::Pacer;
 use crate::api::disk_machine::SnapshotId;
-use crate::api::error::Reason;
+use crate::api::error::{Error, Reason};
 use crate::parts::{SnapshotReader, SnapshotWriter, Storage, StorageError, StoredLog};
+use crate::protocol::calls::Export;
 use crate::protocol::image::{Contents, Header, Image};
 use crate::protocol::jobs::{Job, Loaded, Pipe, Report, Wanted};
 use crate::protocol::machine::{Machine, Sink, Source};
@@ -31,6 +34,10 @@ impl<S: Storage> Worker<'_, S> {
                 Report::Receive(self.receive(*header, machine, pipe).await)
             }
             Job::Send(taken, pipe) => Report::Send(self.send(taken, pipe).await),
+            Job::Export(export, front, source, wanted) => {
+                self.export(export, front, source, wanted).await
+            }
+            Job::Import(header, chunks) => Report::Save(self.import(*header, chunks).await),
             Job::Remove => {
                 Report::Remove(self.storage.remove_snapshot(self.group).await.map_err(Reason::from))
             }
@@ -158,6 +165,46 @@ impl<S: Storage> Worker<'_, S> {
         }
         pipe.push(Vec::new());
         Ok(())
+    }
+
+    async fn export(
+        &self,
+        Export { mut parts, done, .. }: Export,
+        front: Vec<Vec<u8>>,
+        source: Box<dyn Source>,
+        wanted: Wanted,
+    ) -> Report {
+        let mut put = async |part| {
+            let has_room = poll_fn(|context| {
+                wanted.check()?;
+                parts.poll_ready(context).map_err(|_| Reason::Stopped)
+            });
+            has_room.await?;
+            parts.start_send(part).or(Err(Reason::Stopped))
+        };
+        let exporting = async {
+            self.pacer.pack(front, source, &mut put).await?;
+            put(Vec::new()).await
+        };
+        done(exporting.await.map_err(Error::Rejected));
+        Report::Export
+    }
+
+    async fn import(
+        &self,
+        header: Header,
+        mut chunks: mpsc::Receiver<Vec<u8>>,
+    ) -> Result<Image, Reason> {
+        let (mut writer, mut bytes) = self.begin(&header).await?;
+        loop {
+            let chunk = chunks.next().await.ok_or(Reason::Stopped)?;
+            if chunk.is_empty() {
+                writer.commit().await?;
+                return Ok(Image { header, bytes });
+            }
+            writer.write(&chunk).await?;
+            bytes += chunk.len() as u64;
+        }
     }
 
     /// Stores a header alone, for a state that its machine has made durable.

@@ -3,6 +3,8 @@
 //! Callers put requests into a mailbox and get futures. One future, `turns::run`, owns the protocol and the parts. So no
 //! call can re-enter the protocol, not even one from within a state machine.
 
+pub(crate) mod events;
+pub(crate) mod exports;
 pub(crate) mod handle;
 pub(crate) mod host;
 pub(crate) mod hosted;

@@ -7,11 +7,13 @@ use std::rc::Rc;
 
 use sunstar_base::{GroupId, NodeId};
 
+use super::events::Events;
 use super::host::Host;
 use super::mailbox::{answer, ask};
 use crate::api::error::{Error, Reason};
 use crate::api::machine::Replicated;
 use crate::api::members::{Address, Members};
+use crate::api::metrics::Metrics;
 use crate::api::status::Status;
 use crate::protocol::calls::{Call, Done, Request};
 use crate::protocol::panics::isolate;
@@ -130,12 +132,28 @@ impl<M: Replicated> Server<M> {
     /// comes, ask for other members. [`Status::members`] shows the latest request.
     ///
     /// # Errors
-    /// If the members make no group, the change cannot be logged in time, or a later one takes its place.
+    /// If the members make no group, the state machine vetoes them, the change cannot be logged in time, or a later one
+    /// takes its place.
     pub fn change_members(
         &self,
         members: Members,
     ) -> impl Future<Output = Result<(), Error>> + use<M> {
         self.change(Change::Members(members))
+    }
+
+    /// As [`change_members`](Self::change_members), but only if the members that were last asked for are `expected`, or
+    /// are the new ones already. So two callers cannot undo each other's changes.
+    ///
+    /// # Errors
+    /// Also [`Reason::MembersDiffer`], with the members that the leader found.
+    pub fn change_members_from(
+        &self,
+        expected: Members,
+        members: Members,
+    ) -> impl Future<Output = Result<(), Error>> + use<M> {
+        ask(|done| {
+            self.call(Call::Change(Change::Members(members), Some(Box::new(expected)), done))
+        })
     }
 
     /// Adds a voter, promotes a learner, or changes a voter's address.
@@ -211,6 +229,21 @@ impl<M: Replicated> Server<M> {
         ask(|done| self.call(Call::Status(done)))
     }
 
+    /// Returns this member's figures, without asking anybody.
+    ///
+    /// # Errors
+    /// If the server has stopped.
+    pub fn metrics(&self) -> impl Future<Output = Result<Metrics, Error>> + use<M> {
+        ask(|done| self.call(Call::Metrics(done)))
+    }
+
+    /// Subscribes to changes of the leaders, the members and this server's phase.
+    pub fn events(&self) -> Events {
+        let (sender, events) = Events::new();
+        self.call(Call::Subscribe(sender));
+        events
+    }
+
     /// Stops this server, which stays a member. It first hands its leadership over and finishes its calls, for up to an
     /// election timeout.
     ///
@@ -229,7 +262,7 @@ impl<M: Replicated> Server<M> {
     }
 
     fn change(&self, change: Change) -> impl Future<Output = Result<(), Error>> + use<M> {
-        ask(|done| self.call(Call::Change(change, done)))
+        ask(|done| self.call(Call::Change(change, None, done)))
     }
 
     pub(super) fn query<R>(&self, query: impl FnOnce(&M) -> R) -> Result<R, Error> {

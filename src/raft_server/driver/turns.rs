@@ -81,7 +81,8 @@ async fn run<S: Storage, T: Transport, D: FailureDetector, C: Clock>(
     let stopwatch = Box::new(move || watched.now());
     let now = || clock.now();
     let pacer = Pacer::new(&now, (config.heartbeat_interval / SLICES_PER_HEARTBEAT).into());
-    let mut protocol = Protocol::new(config, Box::new(detector), clock.seed(), stopwatch);
+    let mut protocol =
+        Protocol::new(config, Box::new(detector), clock.seed(), stopwatch, T::check_address);
     let mut turns = Turns {
         storage: &storage,
         transport: &mut transport,
@@ -133,7 +134,7 @@ struct Turns<'a, S, T, C> {
 
 struct Running<'a> {
     group: GroupId,
-    /// Whether it counts towards `DISK_JOBS_MAX`. Transfers wait for peers, and have a limit of their own.
+    /// Whether it counts towards `DISK_JOBS_MAX`. Jobs that wait for peers or callers must not hold the others up.
     is_counted: bool,
     task: Task<'a, Report>,
 }
@@ -220,7 +221,9 @@ impl<S: Storage, T: Transport, C: Clock> Turns<'_, S, T, C> {
         };
         for job in protocol.take_jobs() {
             match job.1 {
-                Job::Send(..) | Job::Receive(..) => self.jobs.push(begin(job, false)),
+                Job::Send(..) | Job::Receive(..) | Job::Export(..) | Job::Import(..) => {
+                    self.jobs.push(begin(job, false))
+                }
                 Job::Load(..) | Job::Save(..) | Job::Remove => self.waiting_jobs.push_back(job),
             }
         }

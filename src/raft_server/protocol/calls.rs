@@ -4,12 +4,17 @@ use std::any::Any;
 use std::cell::OnceCell;
 use std::rc::Rc;
 
+use futures_channel::mpsc;
 use sunstar_base::GroupId;
 
+use super::export::Import;
 use super::machine::Machine;
 use super::roster::Change;
 use crate::api::config::GroupConfig;
 use crate::api::error::{Error, Reason};
+use crate::api::events::Event;
+use crate::api::members::Members;
+use crate::api::metrics::Metrics;
 use crate::api::status::Status;
 
 /// Takes a call's answer. It runs within a turn, so it may only store the answer and wake somebody.
@@ -22,7 +27,8 @@ pub(crate) type OutputDone = Box<dyn FnOnce(Result<&mut dyn Any, Error>)>;
 pub(crate) enum Request {
     Call(GroupId, Call),
     Start(Box<Start>, Done<()>),
-    Delete(GroupId, Done<()>),
+    Delete { group: GroupId, keeps_tombstone: bool, done: Done<()> },
+    Import(Box<Import>, Done<()>),
     Salvage(GroupId, Rc<dyn Machine>, Done<()>),
     Stop(Done<()>),
 }
@@ -44,7 +50,11 @@ pub(crate) enum Call {
     Barrier(Done<()>),
     /// A barrier without a timeout.
     Ready(Done<()>),
-    Change(Change, Done<()>),
+    /// A change, and the members that it expects, if any.
+    Change(Change, Option<Box<Members>>, Done<()>),
+    Export(Export),
+    Metrics(Done<Metrics>),
+    Subscribe(mpsc::Sender<Event>),
     Snapshot(Done<()>),
     Status(Done<Status>),
     Stop(Done<()>),
@@ -52,11 +62,22 @@ pub(crate) enum Call {
     Watch(Done<()>),
 }
 
+/// A call for the parts of an export.
+pub(crate) struct Export {
+    /// Whether it takes the logged commands that are not applied.
+    pub has_log: bool,
+    pub parts: mpsc::Sender<Vec<u8>>,
+    pub done: Done<()>,
+}
+
 impl Request {
     pub(crate) fn fail(self, error: Error) {
         match self {
             Self::Call(_, call) => call.fail(error),
-            Self::Start(_, done) | Self::Delete(_, done) | Self::Salvage(.., done) => {
+            Self::Start(_, done)
+            | Self::Delete { done, .. }
+            | Self::Import(_, done)
+            | Self::Salvage(.., done) => {
                 done(Err(error));
             }
             Self::Stop(done) => done(ending(error.reason())),
@@ -68,12 +89,15 @@ impl Call {
     pub(crate) fn fail(self, error: Error) {
         match self {
             Self::Submit(_, done) => done(Err(error)),
+            Self::Metrics(done) => done(Err(error)),
+            Self::Subscribe(_) => {}
             Self::Status(done) => done(Err(error)),
             Self::Stop(done) | Self::Watch(done) => done(ending(error.reason())),
             Self::Enqueue(_, done)
             | Self::Barrier(done)
             | Self::Ready(done)
-            | Self::Change(_, done)
+            | Self::Change(.., done)
+            | Self::Export(Export { done, .. })
             | Self::Snapshot(done) => done(Err(error)),
         }
     }

@@ -1,6 +1,8 @@
 //! What the groups of a host share.
 
+use std::cell::Cell;
 use std::fmt;
+use std::rc::Rc;
 
 use sunstar_base::{GroupId, Micros, NodeId, Time, WallTime};
 
@@ -10,6 +12,9 @@ use super::outbox::Outbox;
 use super::peers::Peers;
 use crate::api::config::HostConfig;
 use crate::api::disk_machine::SnapshotId;
+use crate::api::error::ConfigError;
+use crate::api::members::Address;
+use crate::api::metrics::HostMetrics;
 use crate::parts::FailureDetector;
 
 /// The least time between two warnings about what other hosts send.
@@ -18,10 +23,14 @@ const COMPLAINT_INTERVAL: Micros = Micros::from_secs(5);
 /// Reads the host's monotonic clock within a turn. It only says when a slow state machine must pause.
 pub(super) type Stopwatch = Box<dyn Fn() -> Time>;
 
+/// The transport's check of an address.
+pub(super) type AddressRule = fn(&Address) -> Result<(), String>;
+
 pub(super) struct Context {
     pub config: HostConfig,
     pub election_timeout: Micros,
     pub heartbeat_interval: Micros,
+    pub request_timeout: Micros,
     /// Counts the turns.
     pub turn: u64,
     /// The time of this turn.
@@ -35,9 +44,15 @@ pub(super) struct Context {
     pub jobs: Vec<(GroupId, Job)>,
     pub transfers: Transfers,
     pub group_count: usize,
+    /// Why a joiner was last turned away. Nobody else learns of that, so it is logged when a joiner next asks.
+    pub vetoed_joiner: Rc<Cell<Option<String>>>,
     /// Until then, no further warning is logged.
     silent_until: Time,
     stopwatch: Stopwatch,
+    address_rule: AddressRule,
+    /// The bytes of all frames so far.
+    pub sent_bytes: u64,
+    pub received_bytes: u64,
 }
 
 impl Context {
@@ -46,11 +61,13 @@ impl Context {
         detector: Box<dyn FailureDetector>,
         seed: u64,
         stopwatch: Stopwatch,
+        address_rule: AddressRule,
     ) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
         Self {
             election_timeout: config.election_timeout.into(),
             heartbeat_interval: config.heartbeat_interval.into(),
+            request_timeout: config.request_timeout.into(),
             turn: 0,
             now: Time(0),
             wall: WallTime(0),
@@ -60,8 +77,12 @@ impl Context {
             jobs: Vec::new(),
             transfers: Transfers::default(),
             group_count: 0,
+            vetoed_joiner: Rc::default(),
             silent_until: Time(0),
             stopwatch,
+            address_rule,
+            sent_bytes: 0,
+            received_bytes: 0,
             random,
             config,
         }
@@ -69,6 +90,22 @@ impl Context {
 
     pub(super) fn node(&self) -> NodeId {
         self.config.node
+    }
+
+    pub(super) fn check_address(&self, address: &Address) -> Result<(), ConfigError> {
+        (self.address_rule)(address)
+            .map_err(|rule| ConfigError::AddressForm { address: address.clone(), rule })
+    }
+
+    pub(super) fn metrics(&self) -> HostMetrics {
+        HostMetrics {
+            log_writes: self.journal.writes,
+            log_write_time: self.journal.write_time.into(),
+            sent_bytes: self.sent_bytes,
+            received_bytes: self.received_bytes,
+            is_disk_full: self.journal.is_full(),
+            is_disk_stalled: self.journal.is_slow(),
+        }
     }
 
     pub(super) fn new_snapshot_id(&mut self) -> SnapshotId {
@@ -82,7 +119,7 @@ impl Context {
 
     /// When a call that is made now times out.
     pub(super) fn request_deadline(&self) -> Time {
-        self.now + self.config.request_timeout.into()
+        self.now + self.request_timeout
     }
 
     /// The time after so many election timeouts.

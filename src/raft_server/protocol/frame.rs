@@ -4,8 +4,11 @@ use sunstar_base::{GroupId, Index, NodeId, WallTime};
 use sunstar_raft::Message;
 
 use super::codec::{Malformed, Put, Reader, VERSION, length};
+use super::payload::Ticket;
 use super::roster::{Charter, Roster, decode_founding, encode_founding};
 use crate::api::config::Founding;
+use crate::api::error::Reason;
+use crate::api::members::Members;
 
 /// One host's notes of one turn for one other.
 #[derive(Debug, PartialEq, Eq)]
@@ -119,6 +122,27 @@ pub(crate) enum Word<'a> {
     Busy {
         transfer: u64,
     },
+    /// The leader will not append the receiver's change of the members.
+    Denied {
+        ticket: Ticket,
+        denial: Denial,
+    },
+}
+
+/// Why a leader appends no change of the members.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Denial {
+    Veto(String),
+    Members(Members),
+}
+
+impl From<Denial> for Reason {
+    fn from(denial: Denial) -> Self {
+        match denial {
+            Denial::Veto(text) => Self::Vetoed(text),
+            Denial::Members(members) => Self::MembersDiffer(members),
+        }
+    }
 }
 
 const PING: u8 = 1;
@@ -134,6 +158,7 @@ const FETCH: u8 = 10;
 const CHUNK: u8 = 11;
 const PIECE: u8 = 12;
 const BUSY: u8 = 13;
+const DENIED: u8 = 14;
 
 impl<'a> Frame<'a> {
     /// Appends what comes before the notes.
@@ -206,6 +231,7 @@ impl<'a> Note<'a> {
             Self::Member { word: Word::Fetch { .. }, .. } => FETCH,
             Self::Member { word: Word::Chunk { .. }, .. } => CHUNK,
             Self::Member { word: Word::Busy { .. }, .. } => BUSY,
+            Self::Member { word: Word::Denied { .. }, .. } => DENIED,
         }
     }
 
@@ -230,7 +256,7 @@ impl<'a> Note<'a> {
                 is_complete: body.flag()?,
             })),
             ABSENT => Self::Absent,
-            RAFT..=CHUNK | BUSY => {
+            RAFT..=CHUNK | BUSY | DENIED => {
                 Self::Member { identity: body.u64()?, word: Word::decode(kind, body)? }
             }
             _ => return Ok(None),
@@ -281,6 +307,15 @@ impl<'a> Word<'a> {
                 out.put_u64(*transfer);
                 out.put_u64(*sequence);
             }
+            Self::Denied { ticket, denial } => {
+                out.put_u64(ticket.origin);
+                out.put_u64(ticket.attempt);
+                out.push(matches!(denial, Denial::Veto(_)).into());
+                match denial {
+                    Denial::Veto(text) => out.put_bytes(text.as_bytes()),
+                    Denial::Members(members) => out.put_members(members),
+                }
+            }
             Self::Busy { transfer } => out.put_u64(*transfer),
             Self::Chunk { transfer, sequence, bytes } => {
                 out.put_u64(*transfer);
@@ -303,6 +338,14 @@ impl<'a> Word<'a> {
                 merged: Index(body.u64()?),
             },
             FETCH => Self::Fetch { transfer: body.u64()?, sequence: body.u64()? },
+            DENIED => Self::Denied {
+                ticket: Ticket { origin: body.u64()?, attempt: body.u64()? },
+                denial: if body.flag()? {
+                    Denial::Veto(String::from_utf8_lossy(body.bytes()?).into())
+                } else {
+                    Denial::Members(body.members()?)
+                },
+            },
             BUSY => Self::Busy { transfer: body.u64()? },
             _ => Self::Chunk { transfer: body.u64()?, sequence: body.u64()?, bytes: body.0 },
         })

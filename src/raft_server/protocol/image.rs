@@ -54,6 +54,12 @@ pub(crate) struct Image {
     pub bytes: u64,
 }
 
+impl Image {
+    pub(crate) fn is_tombstone(&self) -> bool {
+        self.header.contents == Contents::Tombstone
+    }
+}
+
 impl Header {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = vec![VERSION];

@@ -5,8 +5,10 @@ use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker};
 
+use futures_channel::mpsc;
 use sunstar_base::GroupId;
 
+use super::calls::Export;
 use super::image::{Header, Image};
 use super::machine::{Machine, Sink, Source};
 use crate::api::disk_machine::SnapshotId;
@@ -28,6 +30,10 @@ pub(crate) enum Job {
     Receive(Box<Header>, (Rc<dyn Machine>, SnapshotId), Pipe),
     /// Reads a snapshot into the pipe: the one given, or else the stored one.
     Send(Option<(Box<Header>, Box<dyn Source>)>, Pipe),
+    /// Sends these first parts and then the records to a caller, and answers it.
+    Export(Export, Vec<Vec<u8>>, Box<dyn Source>, Wanted),
+    /// Stores a caller's chunks after the header. It reports as `Save`.
+    Import(Box<Header>, mpsc::Receiver<Vec<u8>>),
     Remove,
 }
 
@@ -40,6 +46,7 @@ pub(crate) enum Report {
     Save(Result<Image, Reason>),
     Receive(Result<(Image, Box<dyn Sink>), Reason>),
     Send(Result<(), Reason>),
+    Export,
     Remove(Result<(), Reason>),
 }
 
@@ -76,7 +83,7 @@ impl Transfers {
         let groups = match report {
             Report::Send(_) => &mut self.sending,
             Report::Receive(_) => &mut self.receiving,
-            Report::Load(_) | Report::Save(_) | Report::Remove(_) => return,
+            Report::Load(_) | Report::Save(_) | Report::Export | Report::Remove(_) => return,
         };
         let at = groups.iter().position(|&it| it == group).expect("counted when it began");
         groups.swap_remove(at);

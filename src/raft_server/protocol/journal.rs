@@ -5,8 +5,8 @@
 use std::collections::VecDeque;
 
 use sunstar_base::{GroupId, Index, Micros, Term, Time};
-use sunstar_raft::Message;
 use sunstar_raft::hosting::Fitness;
+use sunstar_raft::{Doubt, HardState, Message};
 
 use super::deadline::NEVER;
 use crate::parts::Record;
@@ -54,6 +54,18 @@ impl Journal {
             self.reserve_used = self.reserve_used.map(|used| used + entry.cost());
         }
         self.staged.push((log, record));
+    }
+
+    /// Makes a log empty after this place, whatever was stored under its name.
+    pub(super) fn begin_log(
+        &mut self,
+        log: GroupId,
+        (term, index): (Term, Index),
+        doubt: Option<Doubt>,
+    ) {
+        self.stage(log, Record::Reset { index, term });
+        self.stage(log, Record::HardState(HardState { term, vote: None }));
+        self.stage(log, Record::Doubt(doubt));
     }
 
     /// Sequels come back from [`Self::take_sequel`] in the order given.

@@ -10,6 +10,7 @@ pub(crate) mod calls;
 pub(crate) mod codec;
 mod context;
 pub(crate) mod deadline;
+pub(crate) mod export;
 pub(crate) mod frame;
 mod group;
 pub(crate) mod image;
@@ -32,10 +33,10 @@ use sunstar_base::{GroupId, Micros, Time, WallTime};
 
 use self::assembly::Assembly;
 use self::calls::{Done, Request};
-use self::context::{Context, Stopwatch};
+use self::context::{AddressRule, Context, Stopwatch};
 use self::deadline::NEVER;
 use self::frame::{Frame, Note, Piece, Sender, Word};
-use self::group::Group;
+use self::group::{Group, Importing};
 use self::jobs::{Job, Report};
 use self::outbox::Recipient;
 use self::peers::PeerEvent;
@@ -72,9 +73,10 @@ impl Protocol {
         detector: Box<dyn FailureDetector>,
         seed: u64,
         stopwatch: Stopwatch,
+        address_rule: AddressRule,
     ) -> Self {
         Self {
-            context: Context::new(config, detector, seed, stopwatch),
+            context: Context::new(config, detector, seed, stopwatch, address_rule),
             assembly: Assembly::default(),
             groups: BTreeMap::new(),
             touched: BTreeSet::new(),
@@ -105,8 +107,19 @@ impl Protocol {
                 }
                 Err(error) => done(Err(error)),
             },
-            Request::Delete(id, done) => match self.check_vacant(id) {
-                Ok(id) => self.insert(id, |context| Group::delete(context, id, done)),
+            Request::Import(import, done) => {
+                let vacant = self.check_vacant(import.group);
+                match vacant.and_then(|id| Ok((id, Importing::new(&mut self.context, *import)?))) {
+                    Ok((id, importing)) => {
+                        self.insert(id, |context| Group::import(context, id, importing, done))
+                    }
+                    Err(error) => done(Err(error)),
+                }
+            }
+            Request::Delete { group, keeps_tombstone, done } => match self.check_vacant(group) {
+                Ok(id) => {
+                    self.insert(id, |context| Group::delete(context, id, keeps_tombstone, done))
+                }
                 Err(error) => done(Err(error)),
             },
             Request::Salvage(id, machine, done) => match self.check_vacant(id) {
@@ -121,6 +134,9 @@ impl Protocol {
     }
 
     pub(crate) fn arrive(&mut self, arrival: Arrival) {
+        if let Arrival::Frame(bytes) = &arrival {
+            self.context.received_bytes += bytes.len() as u64;
+        }
         match arrival {
             Arrival::Frame(bytes) => match Frame::decode(&bytes) {
                 Ok(frame) => self.receive(frame),
@@ -138,7 +154,12 @@ impl Protocol {
         self.context.journal.written(self.context.now);
     }
 
-    pub(crate) fn report(&mut self, id: GroupId, report: Report) {
+    pub(crate) fn report(&mut self, id: GroupId, mut report: Report) {
+        if let Report::Load(loaded @ Ok(None)) = &mut report
+            && let Some(error) = self.shared_node(id)
+        {
+            *loaded = Err(Reason::Config(error));
+        }
         let group = self.groups.get_mut(&id).expect("a group outlives its jobs");
         group.report(&mut self.context, report);
         self.touched.insert(id);
@@ -180,13 +201,14 @@ impl Protocol {
     }
 
     pub(crate) fn send_frames(&mut self, mut send: impl FnMut(&Address, Vec<u8>)) {
-        let Context { outbox, peers, .. } = &mut self.context;
+        let Context { outbox, peers, sent_bytes, .. } = &mut self.context;
         for (recipient, frame) in outbox.take_frames() {
             let address = match &recipient {
                 Recipient::Node(node) => peers.address(*node),
                 Recipient::Address(address) => Some(address),
             };
             if let Some(address) = address {
+                *sent_bytes += frame.len() as u64;
                 send(address, frame);
             }
         }
@@ -223,6 +245,25 @@ impl Protocol {
             return Err(ConfigError::GroupId { id: id.0, end: GroupId::END.0 }.into());
         }
         if self.groups.contains_key(&id) { Err(ConfigError::Running(id).into()) } else { Ok(id) }
+    }
+
+    /// Peers are known by their IDs. So a new group cannot list an ID at another address than a running group does.
+    fn shared_node(&self, id: GroupId) -> Option<ConfigError> {
+        let founders = self.groups[&id].founders()?.all();
+        let is_new = |&(node, at): &_| {
+            node != self.context.node() && self.context.peers.address(node) != Some(at)
+        };
+        founders.filter(is_new).find_map(|(node, given)| {
+            let (group, address) = self
+                .groups
+                .iter()
+                .find_map(|(&id, group)| Some((id, group.members()?.address(node)?)))?;
+            (address != given).then(|| ConfigError::SharedNode {
+                node,
+                address: address.clone(),
+                group,
+            })
+        })
     }
 
     fn insert(&mut self, id: GroupId, make: impl FnOnce(&mut Context) -> Group) {

@@ -4,6 +4,7 @@
 
 use super::codec::{Malformed, Put, Reader};
 use super::roster::Change;
+use crate::api::members::Members;
 
 const COMMANDS: u8 = 1;
 const CHANGE: u8 = 2;
@@ -12,7 +13,7 @@ const HEAD_BYTES: usize = 17;
 
 /// Names one attempt of one server to log an entry. The server knows its own entries by it, whoever appended them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Ticket {
+pub(crate) struct Ticket {
     /// Drawn at random when the server starts.
     pub origin: u64,
     pub attempt: u64,
@@ -37,10 +38,13 @@ impl Draft {
         Self(bytes)
     }
 
-    pub(super) fn of_change(change: &Change) -> Self {
+    pub(super) fn of_change(change: &Change, expected: Option<&Members>) -> Self {
         let mut bytes = vec![0; HEAD_BYTES];
         bytes[0] = CHANGE;
         change.encode(&mut bytes);
+        if let Some(members) = expected {
+            bytes.put_members(members);
+        }
         Self(bytes)
     }
 
@@ -93,8 +97,14 @@ impl<'a> Payload<'a> {
 
     /// The change that a payload holds, without reading any commands.
     pub(super) fn change_in(payload: &[u8]) -> Option<Change> {
+        Self::request_in(payload).map(|(change, _)| change)
+    }
+
+    /// The change that a payload holds, and the members that it expects. Only the leader reads those, before it appends.
+    pub(super) fn request_in(payload: &[u8]) -> Option<(Change, Option<Members>)> {
         let body = payload.get(HEAD_BYTES..).filter(|_| payload[0] == CHANGE)?;
-        Change::decode(&mut Reader(body)).ok()
+        let mut reader = Reader(body);
+        Some((Change::decode(&mut reader).ok()?, reader.members().ok()))
     }
 }
 

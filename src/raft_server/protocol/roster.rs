@@ -18,6 +18,9 @@ use crate::api::validation::check_member;
 /// hearing from every voter, which it must if it is to replace a dead one. That is safe with one name for all disks.
 pub(super) const INCARNATION: Incarnation = Incarnation(1);
 
+/// The first generation of a group that began with an import. No founded group comes near it.
+pub(super) const IMPORTED: u64 = 1 << 48;
+
 /// What was settled when the group was founded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Charter {
@@ -105,6 +108,17 @@ impl Roster {
 
     pub(super) fn addresses(&self) -> impl Iterator<Item = (NodeId, &Address)> {
         self.leavers.iter().map(|(&node, address)| (node, address)).chain(self.members.all())
+    }
+
+    pub(super) fn is_imported(&self) -> bool {
+        self.generation >= IMPORTED
+    }
+
+    /// The addresses of the voters that are not among those of `founders`.
+    pub(super) fn beyond<'a>(&'a self, founders: &'a Members) -> impl Iterator<Item = &'a Address> {
+        let is_beyond =
+            |(node, address): &(&NodeId, &Address)| founders.voters.get(node) != Some(address);
+        self.members.voters.iter().filter(is_beyond).map(|(_, address)| address)
     }
 
     /// Who ought to lead a lane. Unless a caller chose, the lanes of all groups are dealt out to the voters in turn.

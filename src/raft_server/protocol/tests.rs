@@ -84,7 +84,8 @@ fn payloads() -> Vec<Vec<u8>> {
     let mut commands = Draft::of_commands();
     commands.push(b"xy");
     commands.push(b"");
-    let drafts = changes().map(|change| Draft::of_change(&change)).into_iter().chain([commands]);
+    let drafts =
+        changes().map(|change| Draft::of_change(&change, None)).into_iter().chain([commands]);
     drafts.map(|mut draft| draft.stamped(TICKET).to_vec()).collect()
 }
 

@@ -23,7 +23,6 @@ use crate::protocol::calls::{Done, OutputDone};
 use crate::protocol::context::Context;
 use crate::protocol::deadline::NEVER;
 use crate::protocol::payload::{Draft, Ticket};
-use crate::protocol::roster::Change;
 
 /// An entry of this many bytes takes no further command.
 const BATCH_BYTES: usize = 256 << 10;
@@ -123,26 +122,27 @@ impl Commands {
             return reply.fail(Error::Rejected(reason));
         }
         // A command shares its batch's deadline, which must be nearly its own.
-        let slack = Micros::from(context.config.request_timeout / 128);
+        let earliest = context.request_deadline() - Micros(context.request_timeout.0 / 128);
         let takes = |batch: &Batch| {
             batch.draft.holds_commands()
                 && batch.draft.len() + command.len() <= BATCH_BYTES
-                && batch.deadline + slack >= context.request_deadline()
+                && batch.deadline >= earliest
         };
-        let mut batch = match self.queued.last_entry().filter(|last| takes(last.get())) {
-            Some(last) => last.remove(),
-            None => self.begin_batch(context, Draft::of_commands()),
+        let batch = if let Some(last) = self.queued.last_entry().filter(|last| takes(last.get())) {
+            last.into_mut()
+        } else {
+            let batch = self.begin_batch(context, Draft::of_commands());
+            self.queued.entry(batch.number).or_insert(batch)
         };
         self.bytes -= batch.cost();
         batch.draft.push(command);
         batch.has_places |= matches!(reply, Reply::Place(_));
         batch.replies.push(reply);
         self.bytes += batch.cost();
-        self.queued.insert(batch.number, batch);
     }
 
-    pub(super) fn push_change(&mut self, context: &Context, change: &Change, done: Done<()>) {
-        let mut batch = self.begin_batch(context, Draft::of_change(change));
+    pub(super) fn push_change(&mut self, context: &Context, change: Draft, done: Done<()>) {
+        let mut batch = self.begin_batch(context, change);
         batch.replies.push(Reply::Change(done));
         self.bytes += CALL_BYTES;
         self.queued.insert(batch.number, batch);
@@ -171,6 +171,21 @@ impl Commands {
         self.sent_bytes += payload.len();
         self.sent.insert(ticket.attempt, Sent { batch, lane, term, index: None, is_left: false });
         (ticket.attempt, payload)
+    }
+
+    /// Rejects the batch of [`Self::next_draft`].
+    pub(super) fn reject_next(&mut self, reason: &Reason) {
+        let next = self.queued.first_key_value().map(|(&number, _)| number);
+        self.fail_queued(|batch| Some(batch.number) == next, reason);
+    }
+
+    /// The leader has not appended an attempt, and would append no repeat.
+    pub(super) fn denied(&mut self, ticket: Ticket, reason: &Reason) {
+        let batch =
+            (ticket.origin == self.origin).then(|| self.take_sent(ticket.attempt)).flatten();
+        for reply in batch.into_iter().flat_map(|batch| self.release(batch)) {
+            reply.fail(Error::Rejected(reason.clone()));
+        }
     }
 
     /// Raft says that an attempt is in no log.

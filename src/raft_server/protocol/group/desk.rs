@@ -6,6 +6,7 @@ use sunstar_base::GroupId;
 
 use super::commands::Commands;
 use super::reads::Reads;
+use crate::parts::Record;
 use crate::protocol::context::Context;
 use crate::protocol::image::Header;
 use crate::protocol::jobs::{Job, Wanted};
@@ -40,6 +41,12 @@ impl Desk {
         self.begin_job(context, |wanted| {
             Job::Save(Box::new(header), Box::new(std::iter::empty()), wanted)
         });
+    }
+
+    pub(super) fn remove_logs(&self, context: &mut Context, lanes: u16) {
+        for lane in 0..lanes {
+            context.journal.stage(self.id.with_lane(lane), Record::Remove);
+        }
     }
 
     pub(super) fn flush(&mut self, context: &mut Context) {

@@ -1,6 +1,6 @@
 //! One Raft log of a group, and how it is made from what the storage holds.
 
-use sunstar_base::{GroupId, NodeId, Term, Time, WallTime};
+use sunstar_base::{GroupId, Index, NodeId, Term, Time, WallTime};
 use sunstar_merge::{self as merge, Content, Point};
 use sunstar_raft::{
     Configuration, Entry, EntryKind, Input, Output, Raft, RaftConfig, RoleKind, SnapshotMeta,
@@ -11,6 +11,7 @@ use crate::api::status::LaneStatus;
 use crate::parts::{Record, StorageError, StoredLog};
 use crate::protocol::context::Context;
 use crate::protocol::image::Header;
+use crate::protocol::payload::Payload;
 use crate::protocol::roster::{Charter, INCARNATION};
 
 pub(super) struct Lane {
@@ -23,6 +24,11 @@ pub(super) struct Lane {
     pub committed_term: Term,
     /// The configuration at the last entry that is merged.
     pub merged: Configuration,
+    /// No entry after this one changes the roster, apart from those in `output`.
+    pub last_change: Index,
+    /// The last term whose leader was known, and how many there were.
+    pub led_term: Term,
+    pub leader_changes: u64,
     /// Before then, a leader does not hand over to the preferred one.
     pub balance_at: Time,
     /// While the merge waits for this lane: a stamp that it lacks, and when to tell its leader.
@@ -74,6 +80,8 @@ impl Lane {
         };
         let (committed_term, merged) = (snapshot.term, snapshot.configuration.clone());
         let founders = header.charter.founding.members.voters.keys().copied();
+        let last_change =
+            entries.iter().rfind(|entry| is_change(entry)).map_or(Index::ZERO, |entry| entry.index);
         let stored = Stored { hard_state, snapshot, entries, doubt };
         Ok(Self {
             number,
@@ -82,6 +90,9 @@ impl Lane {
             output: Output::default(),
             committed_term,
             merged,
+            last_change,
+            led_term: Term::ZERO,
+            leader_changes: 0,
             balance_at: context.now,
             reminder: None,
             is_leaving: false,
@@ -98,6 +109,10 @@ impl Lane {
         }
         self.update_bar();
         self.raft.step(context.now, input, &mut self.output);
+        if self.raft.term() > self.led_term && self.raft.leader().is_some() {
+            self.led_term = self.raft.term();
+            self.leader_changes += 1;
+        }
         // The input may have begun the first term, and Raft sets no timer while it is barred.
         self.update_bar();
     }
@@ -124,8 +139,13 @@ impl Lane {
             term: self.raft.term().0,
             commit_index: self.raft.commit_index().0,
             last_index: self.raft.last_index().0,
+            last_term: self.raft.term_at(self.raft.last_index()).expect("the last term is known").0,
         }
     }
+}
+
+pub(super) fn is_change(entry: &Entry) -> bool {
+    entry.kind == EntryKind::Command && Payload::change_in(&entry.payload).is_some()
 }
 
 /// A lane's point in a cut, as Raft names a snapshot.

@@ -8,7 +8,10 @@
 
 mod applying;
 mod commands;
+mod deletion;
 mod desk;
+mod exporting;
+mod importing;
 mod inauguration;
 mod intake;
 mod lane;
@@ -20,7 +23,9 @@ mod salvage;
 mod seeker;
 mod snapshots;
 mod state;
+mod status;
 mod steering;
+mod subscriber;
 mod time;
 mod transfers;
 
@@ -28,28 +33,30 @@ use std::cell::OnceCell;
 use std::rc::Rc;
 
 use sunstar_base::{GroupId, Index, NodeId, Term, Time};
-use sunstar_raft::HardState;
 
 use self::commands::{Commands, Reply};
+use self::deletion::Deletion;
 use self::desk::Desk;
+pub(super) use self::importing::Importing;
 use self::reads::Reads;
 use self::replica::Replica;
 use self::seeker::{Enrolment, Seeker};
+use self::subscriber::Subscriber;
 use super::calls::{Call, Done, Start, ending};
 use super::context::Context;
 use super::deadline::NEVER;
 use super::frame::{Note, Sender};
-use super::image::Image;
-use super::jobs::{Job, Report};
+use super::jobs::{Loaded, Report};
 use super::journal::Sequel;
 use super::machine::Machine;
+use super::payload::Draft;
 use super::peers::PeerEvent;
 use super::roster::Change;
 use crate::api::config::{LANES_MAX, Origin};
 use crate::api::error::{ConfigError, Error, Reason};
 use crate::api::members::{Address, Members};
+use crate::api::metrics::Metrics;
 use crate::api::status::{Phase, Status};
-use crate::parts::{Record, StoredLog};
 
 pub(super) struct Group {
     stage: Stage,
@@ -58,6 +65,7 @@ pub(super) struct Group {
     leaves_at: Option<Time>,
     /// Who waits for the end.
     watchers: Vec<Done<()>>,
+    subscribers: Vec<Subscriber>,
     ended: Rc<OnceCell<Reason>>,
     /// The time of its item in the host's timers.
     pub armed: Time,
@@ -79,11 +87,19 @@ enum Stage {
     },
     Running(Box<Replica>),
     /// No server runs, and the group's data is being removed.
-    Deleting,
+    Deleting(Deletion),
+    /// No server runs, and an export is being stored.
+    Importing(Box<Importing>),
     /// No server runs, and the group's data is being read into a machine.
     Salvaging(Rc<dyn Machine>),
     /// Waits for its jobs and records, so that the group's next server finds the storage at rest.
     Ending(Reason),
+}
+
+impl Stage {
+    fn replica(&self) -> Option<&Replica> {
+        if let Self::Running(replica) = self { Some(replica) } else { None }
+    }
 }
 
 impl Group {
@@ -101,15 +117,13 @@ impl Group {
         group
     }
 
-    /// Removes the logs first. If the host dies in between, the snapshot shows that the deletion must be repeated.
-    pub(super) fn delete(context: &mut Context, id: GroupId, done: Done<()>) -> Self {
-        let mut group = Self::new(context, id, Stage::Deleting, Rc::default());
-        for lane in 0..LANES_MAX {
-            context.journal.stage(id.with_lane(lane), Record::Remove);
-        }
-        group.desk.flush(context);
-        group.watchers.push(done);
-        group
+    pub(super) fn delete(
+        context: &mut Context,
+        id: GroupId,
+        keeps_tombstone: bool,
+        done: Done<()>,
+    ) -> Self {
+        Self::without_server(context, id, Stage::Deleting(Deletion { keeps_tombstone }), done)
     }
 
     pub(super) fn salvage(
@@ -118,8 +132,24 @@ impl Group {
         machine: Rc<dyn Machine>,
         done: Done<()>,
     ) -> Self {
-        let mut group = Self::new(context, id, Stage::Salvaging(machine.clone()), Rc::default());
-        group.desk.load(context, Some(machine));
+        Self::without_server(context, id, Stage::Salvaging(machine), done)
+    }
+
+    pub(super) fn import(
+        context: &mut Context,
+        id: GroupId,
+        importing: Importing,
+        done: Done<()>,
+    ) -> Self {
+        Self::without_server(context, id, Stage::Importing(Box::new(importing)), done)
+    }
+
+    /// Begins work on a stopped group's data, by reading it.
+    fn without_server(context: &mut Context, id: GroupId, stage: Stage, done: Done<()>) -> Self {
+        let machine =
+            if let Stage::Salvaging(machine) = &stage { Some(machine.clone()) } else { None };
+        let mut group = Self::new(context, id, stage, Rc::default());
+        group.desk.load(context, machine);
         group.watchers.push(done);
         group
     }
@@ -127,7 +157,15 @@ impl Group {
     fn new(context: &mut Context, id: GroupId, stage: Stage, ended: Rc<OnceCell<Reason>>) -> Self {
         let (commands, reads) = (Commands::new(context.random.u64(..)), Reads::default());
         let desk = Desk { id, commands, reads, outstanding: 0, wanted: Rc::default() };
-        Self { stage, desk, leaves_at: None, watchers: Vec::new(), ended, armed: NEVER }
+        Self {
+            stage,
+            desk,
+            leaves_at: None,
+            watchers: Vec::new(),
+            subscribers: Vec::new(),
+            ended,
+            armed: NEVER,
+        }
     }
 
     pub(super) fn call(&mut self, context: &mut Context, call: Call) {
@@ -138,7 +176,23 @@ impl Group {
         match call {
             Call::Submit(command, done) => commands.push(context, &command, Reply::Output(done)),
             Call::Enqueue(command, done) => commands.push(context, &command, Reply::Place(done)),
-            Call::Change(change, done) => commands.push_change(context, &change, done),
+            Call::Change(change, expected, done) => {
+                commands.push_change(context, Draft::of_change(&change, expected.as_deref()), done);
+            }
+            Call::Export(export) => match &mut self.stage {
+                Stage::Running(replica) => replica.snapshots.exports.push(export),
+                _ => (export.done)(Err(Error::Rejected(Reason::NothingStored))),
+            },
+            Call::Metrics(done) => {
+                let pending_bytes = (commands.bytes() + reads.bytes()) as u64;
+                let own = self
+                    .stage
+                    .replica()
+                    .map(|replica| replica.metrics(context))
+                    .unwrap_or_default();
+                done(Ok(Metrics { pending_bytes, host: context.metrics(), ..own }));
+            }
+            Call::Subscribe(events) => self.subscribers.push(Subscriber::new(events)),
             Call::Barrier(done) => reads.push(context.request_deadline(), done),
             Call::Ready(done) => reads.push(NEVER, done),
             Call::Snapshot(done) => match &mut self.stage {
@@ -156,19 +210,30 @@ impl Group {
 
     fn admit(&self, context: &Context, call: &Call) -> Result<(), Reason> {
         let bytes = match call {
-            Call::Status(_) | Call::Watch(_) | Call::Stop(_) => return Ok(()),
+            Call::Status(_)
+            | Call::Metrics(_)
+            | Call::Subscribe(_)
+            | Call::Watch(_)
+            | Call::Stop(_) => return Ok(()),
             Call::Submit(command, _) | Call::Enqueue(command, _) => command.len(),
-            Call::Change(change, _) => change.check().map(|()| 0).map_err(Reason::Config)?,
-            Call::Barrier(_) | Call::Ready(_) | Call::Snapshot(_) => 0,
+            Call::Change(change, expected, _) => {
+                let forms = change
+                    .addresses()
+                    .into_iter()
+                    .try_for_each(|(_, it)| context.check_address(it));
+                let condition = expected.as_deref().map_or(Ok(()), Members::check);
+                change.check().and(forms).and(condition).map(|()| 0).map_err(Reason::Config)?
+            }
+            Call::Barrier(_) | Call::Ready(_) | Call::Snapshot(_) | Call::Export(_) => 0,
         };
         match (&self.stage, call) {
             (Stage::Ending(reason), _) => return Err(reason.clone()),
             _ if self.leaves_at.is_some() => return Err(Reason::Stopped),
-            (Stage::Running(_), Call::Snapshot(_)) => {}
+            (Stage::Running(_), Call::Snapshot(_) | Call::Export(_)) => {}
             (Stage::Running(replica), _) if replica.steering.is_removed() => {
                 return Err(Reason::NotAMember);
             }
-            (Stage::Running(replica), Call::Change(Change::Leader(_, node), _)) => {
+            (Stage::Running(replica), Call::Change(Change::Leader(_, node), ..)) => {
                 replica.check_may_lead(context, *node)?;
             }
             _ => {}
@@ -200,6 +265,32 @@ impl Group {
         }
     }
 
+    /// The members with which a server that is not enrolled would found the group.
+    pub(super) fn founders(&self) -> Option<&Members> {
+        let (Stage::Loading { seeker, .. } | Stage::Seeking { seeker, .. }) = &self.stage else {
+            return None;
+        };
+        if let Origin::Found(founding) = seeker.origin() { Some(&founding.members) } else { None }
+    }
+
+    /// The members that the server calls.
+    pub(super) fn members(&self) -> Option<&Members> {
+        match &self.stage {
+            Stage::Seeking { .. } => self.founders(),
+            Stage::Enrolling { enrolment, .. } => Some(
+                &enrolment
+                    .description
+                    .as_ref()
+                    .map_or(&enrolment.header.roster, |it| &it.roster)
+                    .members,
+            ),
+            Stage::Running(replica) if !replica.steering.is_removed() => {
+                Some(&replica.newest_roster().members)
+            }
+            _ => None,
+        }
+    }
+
     pub(super) fn each_member(&self, visit: impl FnMut(NodeId)) {
         if let Stage::Running(replica) = &self.stage {
             replica.peers().for_each(visit);
@@ -216,7 +307,13 @@ impl Group {
             (Stage::Enrolling { enrolment, .. }, Sequel::Flushed) => {
                 self.desk.save_header(context, enrolment.header.clone());
             }
-            (Stage::Deleting, Sequel::Flushed) => self.desk.begin_job(context, |_| Job::Remove),
+            (Stage::Deleting(deletion), Sequel::Flushed) => {
+                let result = deletion.logs_are_gone(context, &mut self.desk);
+                self.end_on_failure(context, result);
+            }
+            (Stage::Importing(importing), Sequel::Flushed) => {
+                importing.logs_are_durable(context, &mut self.desk);
+            }
             _ => {}
         }
     }
@@ -241,22 +338,27 @@ impl Group {
                 })
             }
             (Stage::Salvaging(machine), Report::Load(loaded)) => loaded.and_then(|loaded| {
-                let (image, logs) = loaded.ok_or(Reason::NothingStored)?;
+                let (image, logs) =
+                    loaded.filter(|it| !it.0.is_tombstone()).ok_or(Reason::NothingStored)?;
                 salvage::replay(&**machine, &image.header, logs).and(Err(Reason::Stopped))
             }),
-            (Stage::Deleting, Report::Remove(removed)) => removed.and(Err(Reason::Stopped)),
+            (Stage::Deleting(deletion), report) => deletion.report(context, &mut self.desk, report),
+            (Stage::Importing(importing), report) => {
+                importing.report(context, &mut self.desk, report)
+            }
             _ => Ok(()),
         };
         self.end_on_failure(context, result);
     }
 
-    fn loaded(
-        &mut self,
-        context: &mut Context,
-        loaded: Option<(Image, Vec<StoredLog>)>,
-    ) -> Result<(), Reason> {
+    fn loaded(&mut self, context: &mut Context, mut loaded: Option<Loaded>) -> Result<(), Reason> {
         let Stage::Loading { machine, seeker, .. } = &self.stage else { return Ok(()) };
         let (machine, mut seeker) = (machine.clone(), seeker.clone());
+        let tombstone = loaded.take_if(|it| it.0.is_tombstone()).map(|it| it.0.header);
+        if tombstone.is_some() {
+            // A deletion or an import may have been cut short.
+            self.desk.remove_logs(context, LANES_MAX);
+        }
         let next = if let Some((image, logs)) = loaded {
             let founded = image.header.charter.founding.lanes;
             if let Origin::Found(founding) = seeker.origin()
@@ -265,7 +367,9 @@ impl Group {
                 let asked = founding.lanes;
                 return Err(Reason::Config(ConfigError::LanesDiffer { founded, asked }));
             }
-            Stage::Running(Box::new(Replica::new(context, machine, image, logs)?))
+            let mut replica = Replica::new(context, machine, image, logs)?;
+            replica.hints = seeker.origin().addresses();
+            Stage::Running(Box::new(replica))
         } else {
             // In a new group of this ID, the machine would skip so many commands.
             if let Some(count @ 1..) = machine.stored() {
@@ -274,7 +378,7 @@ impl Group {
                      directory, or move the machine's data aside, and the other members restore both"
                 )));
             }
-            seeker.begin(context).map_err(Reason::Config)?;
+            seeker.begin(context, tombstone).map_err(Reason::Config)?;
             Stage::Seeking { machine, seeker }
         };
         if let Stage::Loading { started, .. } = std::mem::replace(&mut self.stage, next) {
@@ -285,12 +389,27 @@ impl Group {
 
     /// Does all that the inputs so far allow. Returns when the group is due again.
     pub(super) fn advance(&mut self, context: &mut Context) -> Time {
+        let (due, soon) = (self.advance_stage(context), context.now + context.heartbeat_interval);
+        if matches!(self.stage, Stage::Ending(_)) {
+            // A job that waits for a caller learns in the next turn that it is given up.
+            return soon;
+        }
+        self.subscribers.retain(|subscriber| !subscriber.is_gone());
+        let told =
+            self.subscribers.iter_mut().map(|subscriber| subscriber.tell(self.stage.replica()));
+        told.fold(due, |due, told| if told.is_some() { due } else { due.min(soon) })
+    }
+
+    fn advance_stage(&mut self, context: &mut Context) -> Time {
         if matches!(&self.stage, Stage::Running(replica) if replica.applying.has_backlog()) {
             self.desk.commands.await_machine(context.now, context.after_timeouts(1));
         }
         let timeout = match &self.stage {
             Stage::Running(_) if context.journal.is_full() => Reason::DiskFull,
-            Stage::Running(_) => Reason::TimedOut,
+            Stage::Running(replica) if !replica.awaits_founders() => Reason::TimedOut,
+            Stage::Seeking { seeker, .. } => {
+                seeker.moved_to(context).cloned().map_or(Reason::NotFound, Reason::Moved)
+            }
             _ => Reason::NotFound,
         };
         let has_expired = self.desk.commands.expire(context.now, &timeout)
@@ -319,7 +438,9 @@ impl Group {
                 self.end_on_failure(context, result);
             }
             Stage::Loading { .. } | Stage::Enrolling { .. } => {}
-            Stage::Deleting | Stage::Salvaging(_) | Stage::Ending(_) => return NEVER,
+            Stage::Deleting(_) | Stage::Importing(_) | Stage::Salvaging(_) | Stage::Ending(_) => {
+                return NEVER;
+            }
         }
         if let Some(leaves_at) = self.leaves_at {
             if may_end || leaves_at <= context.now {
@@ -334,9 +455,7 @@ impl Group {
     /// began empty.
     fn enrol(&mut self, context: &mut Context, machine: Rc<dyn Machine>, enrolment: Enrolment) {
         for log in enrolment.header.charter.logs(self.desk.id) {
-            context.journal.stage(log, Record::Reset { index: Index::ZERO, term: Term::ZERO });
-            context.journal.stage(log, Record::HardState(HardState::default()));
-            context.journal.stage(log, Record::Doubt(Some(enrolment.doubt)));
+            context.journal.begin_log(log, (Term::ZERO, Index::ZERO), Some(enrolment.doubt));
         }
         self.desk.flush(context);
         self.stage = Stage::Enrolling { machine, enrolment: Box::new(enrolment) };

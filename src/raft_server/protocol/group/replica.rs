@@ -4,7 +4,6 @@
 //!
 //! Commands are executed in `applying`. The members and leaders are in `steering`, and snapshots in `snapshots` and `transfers`.
 
-use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use sunstar_base::{Bytes, GroupId, Index, Micros, NodeId, Term, Time};
@@ -13,12 +12,12 @@ use sunstar_raft::hosting::LogClock;
 use sunstar_raft::{Entry, EntryKind, Input, Message, Outcome};
 
 use super::desk::Desk;
-use super::lane::{Lane, for_merge};
+use super::lane::{Lane, for_merge, is_change};
 use super::state::applying::Applying;
 use super::state::snapshots::Snapshots;
 use super::state::steering::Steering;
 use crate::api::error::Reason;
-use crate::api::status::{Phase, Status};
+use crate::api::members::Address;
 use crate::parts::{Record, StoredLog};
 use crate::protocol::context::Context;
 use crate::protocol::deadline::NEVER;
@@ -49,6 +48,8 @@ pub(super) struct Replica {
     /// Peers that are alive, but have said that this group does not run there. The lanes take them for down.
     absent: Vec<NodeId>,
     pub applying: Applying,
+    /// The addresses that the server was started with. The members may have moved there.
+    pub hints: Vec<Address>,
     pub clock: LogClock,
     /// When a leader next compares the clock with the voters' dates.
     pub date_at: Time,
@@ -82,6 +83,7 @@ impl Replica {
             snapshots: Snapshots::new(image),
             absent: Vec::new(),
             applying: Applying::default(),
+            hints: Vec::new(),
             clock: LogClock::default(),
             date_at: context.now,
         };
@@ -128,6 +130,10 @@ impl Replica {
             }
             Note::Description(description) if description.charter == self.charter => {
                 self.note_description(context, *description);
+                // The charter proves that the sender is of this group, wherever the roster lists it.
+                if self.peers().any(|node| node == from) {
+                    context.peers.learn(context.now, from, &sender.address.into());
+                }
             }
             Note::Absent if is_member(self) && !self.absent.contains(&from) => {
                 self.absent.push(from);
@@ -169,6 +175,7 @@ impl Replica {
                 }
             }
             Word::Busy { transfer } => self.prolong_transfer(context, from, transfer),
+            Word::Denied { ticket, denial } => desk.commands.denied(ticket, &denial.into()),
             Word::Raft { .. } => {}
             Word::Fill { lane, stamp } => {
                 let lane = self.lanes.get_mut(usize::from(lane));
@@ -275,7 +282,7 @@ impl Replica {
             }
         }
         self.tend_snapshots(context, desk);
-        Ok(())
+        self.begin_exports(context, desk)
     }
 
     /// Does what the lanes ask of their host, until they ask for nothing.
@@ -289,7 +296,7 @@ impl Replica {
     }
 
     fn send_and_store(&mut self, context: &mut Context, at: usize) {
-        let Lane { number, log, raft, output, .. } = &mut self.lanes[at];
+        let Lane { number, log, raft, output, last_change, .. } = &mut self.lanes[at];
         let (lane, log, identity) = (*number, *log, self.charter.identity);
         for message in output.messages.drain(..) {
             let (to, word) = (message.to, Word::Raft { lane, message });
@@ -303,6 +310,9 @@ impl Replica {
             if entry.kind != EntryKind::Command {
                 // It is a configuration, or a new leader's entry, which may replace one.
                 self.steering.unsettle();
+            }
+            if is_change(&entry) || entry.index < *last_change {
+                *last_change = entry.index;
             }
             learn_addresses(context, &entry);
             context.journal.stage(log, Record::Entry(entry));
@@ -430,31 +440,6 @@ impl Replica {
         self.applying.close(reason);
         self.steering.close(reason);
         self.snapshots.close(reason);
-    }
-
-    pub(super) fn status(&self, context: &Context) -> Status {
-        let is_in_doubt = self.lanes.iter().any(|lane| lane.raft.doubt().is_some());
-        let members = self.newest_roster().members.clone();
-        let configurations = self.lanes.iter().map(|lane| lane.raft.configuration());
-        let voters: BTreeSet<NodeId> =
-            configurations.flat_map(|it| it.voters.iter().chain(&it.outgoing)).copied().collect();
-        let nodes = members.all().map(|(node, _)| node);
-        Status {
-            node: context.node(),
-            group: self.id,
-            phase: match (self.steering.is_removed(), is_in_doubt) {
-                (true, _) => Phase::Removed,
-                (false, true) => Phase::CatchingUp,
-                (false, false) => Phase::Serving,
-            },
-            voters: voters.into_iter().collect(),
-            is_changing: !self.is_complete(),
-            unreachable: nodes.filter(|&node| !self.reaches(context, node)).collect(),
-            members,
-            lanes: self.lanes.iter().map(Lane::status).collect(),
-            applied: self.commands,
-            snapshot: self.snapshots.stored.header.commands,
-        }
     }
 }
 

@@ -6,7 +6,9 @@
 //! - every other founding voter has answered that it is empty too, and was given the same members;
 //! - it has listened for an election timeout, in which members that joined later would have called. An idle group calls
 //!   nobody, so the server tells every host that it hears from that it is empty;
-//! - every host that did call has since said that it knows no such group.
+//! - every host that did call has since said that it knows no such group;
+//! - no founder's tombstone says that the group went on without that founder. If it went on with it, the members that the
+//!   tombstone names count as callers.
 //!
 //! A single founder that is cut off from the others cannot tell that from a first start. It founds a group with another
 //! identity, so no log is harmed, and stops when it hears of the older one.
@@ -38,6 +40,8 @@ pub(super) struct Seeker {
     ask_at: Time,
     /// A description that lists this host.
     found: Option<Description>,
+    /// The members with which the group went on, if a tombstone says so.
+    successors: Option<Members>,
 }
 
 /// What a server stores before it takes part in a group.
@@ -52,22 +56,50 @@ pub(super) struct Enrolment {
 impl Seeker {
     pub(super) fn new(origin: Origin, rumour: Option<Address>) -> Self {
         let (callers, blank) = (rumour.into_iter().collect(), BTreeSet::new());
-        Self { origin, callers, blank, listens_until: Time(0), ask_at: Time(0), found: None }
+        Self {
+            origin,
+            callers,
+            blank,
+            listens_until: Time(0),
+            ask_at: Time(0),
+            found: None,
+            successors: None,
+        }
     }
 
     pub(super) fn origin(&self) -> &Origin {
         &self.origin
     }
 
-    /// The storage has turned out to be empty.
-    pub(super) fn begin(&mut self, context: &Context) -> Result<(), ConfigError> {
+    /// The storage has turned out to be empty, but for a tombstone perhaps.
+    pub(super) fn begin(
+        &mut self,
+        context: &Context,
+        tombstone: Option<Header>,
+    ) -> Result<(), ConfigError> {
         self.listens_until = context.after_timeouts(1);
-        match &self.origin {
-            Origin::Found(Founding { members, .. }) if !lists_host(context, members)? => {
-                Err(ConfigError::NotAFounder { node: context.node(), members: members.clone() })
+        let founding = match &self.origin {
+            Origin::Found(founding) => founding,
+            Origin::Join(contacts) => {
+                return contacts.iter().try_for_each(|it| context.check_address(it));
             }
-            _ => Ok(()),
+        };
+        if let Some(Header { charter, roster, .. }) = tombstone
+            && (charter.founding == *founding || roster.is_imported())
+            && roster.beyond(&founding.members).next().is_some()
+        {
+            self.callers.extend(roster.beyond(&founding.members).cloned());
+            self.callers.remove(&context.config.address);
+            self.successors = Some(roster.members);
         }
+        check_founder(context, &founding.members)
+    }
+
+    /// The members for whose sake this host takes no part in a founding.
+    pub(super) fn moved_to(&self, context: &Context) -> Option<&Members> {
+        let has_left =
+            |members: &Members| members.address(context.node()) != Some(&context.config.address);
+        self.successors.as_ref().filter(|members| has_left(members) || !self.callers.is_empty())
     }
 
     pub(super) fn receive(
@@ -83,7 +115,9 @@ impl Seeker {
         }
         match (note, founding) {
             (Note::Ask { .. }, _) => {
-                context.outbox.reply(sender, group, &Note::Blank(founding.cloned()));
+                let answer =
+                    Note::Blank(founding.filter(|_| self.moved_to(context).is_none()).cloned());
+                context.outbox.reply(sender, group, &answer);
             }
             (Note::Member { .. }, _) if self.callers.insert(sender.address.into()) => {
                 self.ask_at = context.now;
@@ -174,8 +208,17 @@ impl Seeker {
         voters.next() == Some(&context.node())
             && voters.all(|voter| self.blank.contains(voter))
             && self.callers.is_empty()
+            && self.moved_to(context).is_none()
             && context.now >= self.listens_until
     }
+}
+
+/// Checks the members of a new group.
+pub(super) fn check_founder(context: &Context, members: &Members) -> Result<(), ConfigError> {
+    if !lists_host(context, members)? {
+        return Err(ConfigError::NotAFounder { node: context.node(), members: members.clone() });
+    }
+    members.all().try_for_each(|(_, address)| context.check_address(address))
 }
 
 /// Whether the members include this host.

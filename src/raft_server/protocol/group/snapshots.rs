@@ -79,10 +79,11 @@ impl Replica {
         let written = match report {
             Report::Save(saved) => saved.map(|image| (image, None)),
             Report::Receive(received) => received.map(|(image, machine)| (image, Some(machine))),
-            Report::Send(Ok(()) | Err(Reason::Stopped)) => return Ok(()),
+            Report::Send(Ok(()) | Err(Reason::Stopped)) | Report::Export => return Ok(()),
             Report::Send(Err(reason)) => {
                 tracing::error!(node = %context.node(), group = %self.id, "replacing the snapshot: {reason}");
                 self.snapshots.is_unreadable = true;
+                self.snapshots.counts.failed += 1;
                 return Ok(());
             }
             Report::Load(_) | Report::Remove(_) => unreachable!("a replica asks for neither"),
@@ -92,6 +93,7 @@ impl Replica {
             Ok((image, machine)) => {
                 if let Writing::Saving(covered) = writing {
                     self.snapshots.log_bytes -= covered;
+                    self.snapshots.counts.taken += 1;
                 }
                 self.adopt(context, desk, image, machine);
             }
@@ -100,6 +102,7 @@ impl Replica {
             Err(reason @ Reason::Storage(_)) => {
                 tracing::error!(node = %context.node(), group = %self.id, "no snapshot: {reason}");
                 self.snapshots.retry_at = context.after_timeouts(10);
+                self.snapshots.counts.failed += 1;
                 self.snapshots.fail_waiters(&reason);
             }
             Err(reason) => return Err(reason),
@@ -122,6 +125,7 @@ impl Replica {
         {
             tracing::info!(node = %context.node(), group = %self.id, bytes = image.bytes, "installed a snapshot");
             machine.install();
+            self.snapshots.counts.installed += 1;
             self.applying.close(&Reason::SnapshotInstalled);
             (self.commands, self.roster) = (header.commands, header.roster.clone());
             self.snapshots.log_bytes = 0;

@@ -25,6 +25,7 @@ use crate::api::members::Members;
 use crate::protocol::context::Context;
 use crate::protocol::deadline::NEVER;
 use crate::protocol::frame::{Description, Note, Sender};
+use crate::protocol::payload::Draft;
 use crate::protocol::roster::{Change, Roster, configuration};
 
 /// Election timeouts between two ticks of a removed server's lane.
@@ -118,6 +119,12 @@ impl Replica {
             for (node, _) in self.newest_roster().members.all().filter(|&(node, _)| node != own) {
                 context.outbox.send(node, self.id, &Note::Ask { joins: false });
             }
+            let is_new = |&hint: &_| {
+                hint != &context.config.address && context.peers.addresses().all(|it| it != hint)
+            };
+            for hint in self.hints.iter().filter(is_new) {
+                context.outbox.send_to_address(hint, self.id, &Note::Ask { joins: false });
+            }
         }
     }
 
@@ -190,13 +197,7 @@ impl Replica {
             && !roster.lists(asker.node)
             && desk.commands.bytes() < context.config.pending_bytes_max
         {
-            let change = Change::Admit(asker.node, asker.address.into());
-            // The joiner asks until a description lists it, so an admission that must fail would fill the log.
-            match roster.clone().apply(&change, self.charter.founding.lanes, |_| false) {
-                Ok(_) => desk.commands.push_change(context, &change, Box::new(|_| {})),
-                Err(error) => context
-                    .complain(format_args!("{} cannot join {}: {error}", asker.node, self.id)),
-            }
+            self.admit_joiner(context, desk, asker);
         }
         let is_untouched =
             |lane: &Lane| lane.raft.term() == Term::ZERO && lane.raft.doubt() != Some(Doubt::Votes);
@@ -208,6 +209,27 @@ impl Replica {
             is_complete: self.is_complete() && self.is_current(),
         };
         context.outbox.reply(asker, self.id, &Note::Description(Box::new(description)));
+    }
+
+    fn admit_joiner(&self, context: &mut Context, desk: &mut Desk, joiner: &Sender<'_>) {
+        let (node, group, change) =
+            (joiner.node, self.id, Change::Admit(joiner.node, joiner.address.into()));
+        // The joiner asks until a description lists it, so an admission that must fail would fill the log.
+        let tried =
+            self.newest_roster().clone().apply(&change, self.charter.founding.lanes, |_| false);
+        if let Err(error) = tried.and(context.check_address(&joiner.address.into())) {
+            return context.complain(format_args!("{node} cannot join {group}: {error}"));
+        }
+        let vetoed = context.vetoed_joiner.clone();
+        if let Some(text) = vetoed.take() {
+            context.complain(format_args!("{text}"));
+        }
+        let done = move |result| {
+            if let Err(Error::Rejected(veto @ Reason::Vetoed(_))) = result {
+                vetoed.set(Some(format!("{node} cannot join {group}: {veto}")));
+            }
+        };
+        desk.commands.push_change(context, Draft::of_change(&change, None), Box::new(done));
     }
 
     /// Whether the roster here is likely the group's. After a restart it is the snapshot's, until a leader commits.

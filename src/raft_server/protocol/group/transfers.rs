@@ -229,6 +229,7 @@ impl Replica {
             let taken = is_on_disk.then(|| {
                 (Box::new(self.header()), self.machine.snapshot(context.new_snapshot_id()))
             });
+            self.snapshots.counts.sent += 1;
             context.transfers.sending.push(self.id);
             desk.begin_job(context, |_| Job::Send(taken, pipe));
         }

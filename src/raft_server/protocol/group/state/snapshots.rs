@@ -6,7 +6,7 @@ use sunstar_base::{Index, NodeId, Time};
 
 use super::transfers::{Fetching, Sending};
 use crate::api::error::{Error, Reason};
-use crate::protocol::calls::Done;
+use crate::protocol::calls::{Done, Export};
 use crate::protocol::context::Context;
 use crate::protocol::deadline::NEVER;
 use crate::protocol::image::Image;
@@ -30,6 +30,18 @@ pub(crate) struct Snapshots {
     pub retry_at: Time,
     /// The callers, each with the place in the merged order that its snapshot must reach.
     pub waiters: Vec<(Index, Done<()>)>,
+    /// The exports that have not begun.
+    pub exports: Vec<Export>,
+    pub counts: Counts,
+}
+
+/// The snapshots since the server's start.
+#[derive(Default)]
+pub(crate) struct Counts {
+    pub taken: u64,
+    pub sent: u64,
+    pub installed: u64,
+    pub failed: u64,
 }
 
 pub(crate) enum Writing {
@@ -51,6 +63,8 @@ impl Snapshots {
             is_unreadable: false,
             retry_at: Time(0),
             waiters: Vec::new(),
+            exports: Vec::new(),
+            counts: Counts::default(),
         }
     }
 
@@ -82,6 +96,9 @@ impl Snapshots {
 
     pub(crate) fn close(mut self, reason: &Reason) {
         self.fail_waiters(reason);
+        for export in self.exports {
+            (export.done)(Err(Error::Rejected(reason.clone())));
+        }
     }
 
     pub(crate) fn fail_waiters(&mut self, reason: &Reason) {

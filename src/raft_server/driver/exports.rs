@@ -1,0 +1,181 @@
+//! Writes a group's state to a caller's stream, and reads it from one. The caller's thread or task does that I/O.
+
+use std::future::poll_fn;
+use std::io::{self, Read, Write};
+
+use futures_channel::mpsc;
+use futures_lite::future::block_on;
+use futures_lite::io::AssertAsync;
+use futures_lite::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, StreamExt};
+use sunstar_base::checksum::crc32c_append;
+
+use super::handle::{Handle, HostHandle};
+use crate::api::config::{GroupConfig, Origin};
+use crate::api::error::{ConfigError, Error};
+use crate::api::machine::Replicated;
+use crate::parts::{CHUNK_BYTES_MAX, FRAME_BYTES_MAX, StorageError};
+use crate::protocol::calls::{Call, Export, Request};
+use crate::protocol::export::{Import, Preamble};
+
+const MAGIC: &[u8; 8] = b"SUNSREXP";
+const VERSION: u32 = 1;
+
+/// What an export holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ExportMode {
+    /// The state with every command that was answered before the call, as for a backup. It needs a majority.
+    Current,
+    /// All that this member has stored, for a group that has lost its majority. It may lack answered commands, and have
+    /// others that were never committed. Take the survivor with the highest [`Status::recency`](crate::Status::recency).
+    Salvage,
+}
+
+impl<M: Replicated> Handle<M> {
+    /// Writes the state to `out`, for [`HostHandle::import`], while commands go on. It blocks this thread, which must not
+    /// be the host's. It flushes `out`; syncing a file is up to you.
+    ///
+    /// # Errors
+    /// If `out` or the snapshot fails, the server stops, or the mode needs a majority that does not answer.
+    pub fn export(&self, mode: ExportMode, out: impl Write) -> Result<(), Error> {
+        block_on(self.export_async(mode, AssertAsync::new(out)))
+    }
+
+    /// As [`export`](Self::export), on any runtime and any thread.
+    ///
+    /// # Errors
+    /// As for [`export`](Self::export).
+    pub async fn export_async(
+        &self,
+        mode: ExportMode,
+        mut out: impl AsyncWrite + Unpin,
+    ) -> Result<(), Error> {
+        let has_log = mode == ExportMode::Salvage;
+        if !has_log {
+            self.read_barrier().await?;
+        }
+        let (parts, mut taken) = mpsc::channel(1);
+        let exported = self.call(move |done| Call::Export(Export { has_log, parts, done }));
+        let writing = async {
+            out.write_all(&[&MAGIC[..], &VERSION.to_le_bytes()].concat()).await?;
+            let mut checksum = 0;
+            while let Some(part) = taken.next().await {
+                let length = u32::try_from(part.len())
+                    .expect("a part is smaller than a frame")
+                    .to_le_bytes();
+                checksum = crc32c_append(crc32c_append(checksum, &length), &part);
+                out.write_all(&[length, checksum.to_le_bytes()].concat()).await?;
+                out.write_all(&part).await?;
+            }
+            out.flush().await
+        };
+        writing.await.map_err(|error| StorageError::io("write the export", error))?;
+        exported.await
+    }
+}
+
+impl HostHandle {
+    /// Stores an export as the first state of a new group. Call it on one of the founders, before that host starts the
+    /// group. Then start the group on all of them with the same `config`. It takes calls once they have their copies.
+    ///
+    /// It blocks this thread, which must not be the host's.
+    ///
+    /// # Errors
+    /// If `config` does not name this host as a founder, the host has data of the group, or `input` is no whole export.
+    pub fn import(&self, config: GroupConfig, input: impl Read) -> Result<(), Error> {
+        block_on(self.import_async(config, AssertAsync::new(input)))
+    }
+
+    /// As [`import`](Self::import), on any runtime and any thread.
+    ///
+    /// # Errors
+    /// As for [`import`](Self::import).
+    pub async fn import_async(
+        &self,
+        config: GroupConfig,
+        input: impl AsyncRead + Unpin,
+    ) -> Result<(), Error> {
+        config.check()?;
+        let GroupConfig { group, origin: Origin::Found(founding) } = config else {
+            return Err(ConfigError::Setting {
+                setting: "the configuration of an import",
+                rule: "one with founders, not contacts",
+            }
+            .into());
+        };
+        let mut parts = PartReader { input, checksum: 0 };
+        let (preamble, (mut sender, chunks)) = (parts.preamble().await?, mpsc::channel(1));
+        let import = Box::new(Import { group, founding, preamble, chunks });
+        let imported = self.request(|done| Request::Import(import, done));
+        let feeding = async move {
+            // A host that takes no more says why in its answer.
+            while poll_fn(|context| sender.poll_ready(context)).await.is_ok() {
+                let chunk = parts.next(CHUNK_BYTES_MAX).await?;
+                if chunk.is_empty() | sender.start_send(chunk).is_err() {
+                    break;
+                }
+            }
+            Ok(())
+        };
+        let fed: Result<(), Error> = feeding.await;
+        fed.and(imported.await)
+    }
+}
+
+struct PartReader<R> {
+    input: R,
+    /// Of all parts so far, so that one that is missing or out of order shows.
+    checksum: u32,
+}
+
+impl<R: AsyncRead + Unpin> PartReader<R> {
+    async fn preamble(&mut self) -> Result<Preamble, StorageError> {
+        if self.bytes(MAGIC.len()).await? != MAGIC {
+            return Err(unusable("it does not begin as an export does"));
+        }
+        let version = self.number().await?;
+        if version != VERSION {
+            return Err(unusable(format!(
+                "it has format version {version}, and this program reads {VERSION}"
+            )));
+        }
+        let (mut preamble, count) =
+            Preamble::decode_head(&self.next(CHUNK_BYTES_MAX).await?).map_err(unusable)?;
+        for _ in 0..count {
+            preamble.push_entry(&self.next(FRAME_BYTES_MAX).await?).map_err(unusable)?;
+        }
+        Ok(preamble)
+    }
+
+    async fn next(&mut self, bytes_max: usize) -> Result<Vec<u8>, StorageError> {
+        let (length, checksum) = (self.number().await?, self.number().await?);
+        if length as usize > bytes_max {
+            return Err(unusable("a part is too long"));
+        }
+        let part = self.bytes(length as usize).await?;
+        self.checksum = crc32c_append(crc32c_append(self.checksum, &length.to_le_bytes()), &part);
+        if checksum == self.checksum { Ok(part) } else { Err(unusable("a checksum is wrong")) }
+    }
+
+    async fn number(&mut self) -> Result<u32, StorageError> {
+        Ok(u32::from_le_bytes(self.bytes(4).await?.try_into().expect("four were read")))
+    }
+
+    async fn bytes(&mut self, count: usize) -> Result<Vec<u8>, StorageError> {
+        let mut bytes = vec![0; count];
+        match self.input.read_exact(&mut bytes).await {
+            Ok(()) => Ok(bytes),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                Err(unusable("it ends early"))
+            }
+            Err(error) => Err(StorageError::io("read the export", error)),
+        }
+    }
+}
+
+fn unusable(why: impl std::fmt::Display) -> StorageError {
+    StorageError::Unusable {
+        what: "the export".to_owned(),
+        detail: format!("{why}. Take another copy, or export again"),
+    }
+}
