@@ -16,27 +16,29 @@
 //! | [`Host`] | one core's share of all groups. It has a node ID and an address |
 //! | [`Server`] | one member of one group, on that core |
 //! | [`HostHandle`], [`Handle`] | the same calls for other threads and runtimes |
+//! | [`DiskStateMachine`] | a machine that stores its own state |
+//! | [`sessions`] | a wrapper by which a retried command runs once |
 //! | [`parts`] | the traits that a host runs on, for those who bring their own |
 //!
 //! # Code map
 //! `a ← b` means that b may import a.
 //!
 //! ```text
-//! api ← parts ← protocol ← driver ← io, testing
+//! api ← parts ← protocol ← driver ← io, sessions, testing
 //! ```
 //! `api` has the plain types. `protocol` is deterministic and does no I/O: it takes calls, frames and completions, and
 //! leaves frames, records and jobs. `driver` connects it to the parts in one future, on any runtime. `io` has the real
 //! parts, and `testing` those in memory. The bytes are in `schema/raft-server.md`.
 //!
 //! # Deliberately absent
-//! A protocol for your clients, and sessions that outlive a process: a command whose outcome is
-//! [unknown](Error::Unknown) may run twice if you submit it again.
+//! A protocol for your clients.
 
 mod api;
 mod driver;
 pub mod io;
 pub mod parts;
 mod protocol;
+pub mod sessions;
 pub mod testing;
 #[cfg(test)]
 mod tests;

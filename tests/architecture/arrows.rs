@@ -83,6 +83,7 @@ const RESTRICTIONS: &[Restriction] = &[
             "raft_server/parts",
             "raft_server/driver",
             "raft_server/io",
+            "raft_server/sessions",
             "raft_server/testing",
         ],
         reason: "protocol logic is driven, it never waits: what is simulated is what ships",

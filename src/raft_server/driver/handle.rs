@@ -150,9 +150,17 @@ impl<M: Replicated> Handle<M> {
     where
         M::Output: Send,
     {
-        let command = command.into();
-        self.visit(|server, done| match server {
-            Ok(server) => server.submit_then(command, done),
+        self.submit_and(command.into(), |output| output)
+    }
+
+    /// Submits a command, and answers with what `convert` makes of its output.
+    pub(crate) fn submit_and<R: Send + 'static>(
+        &self,
+        command: Vec<u8>,
+        convert: impl FnOnce(M::Output) -> R + Send + 'static,
+    ) -> Pending<R> {
+        self.visit(|server, done: Done<R>| match server {
+            Ok(server) => server.submit_then(command, |output| done(output.map(convert))),
             Err(reason) => done(Err(Error::Rejected(reason))),
         })
     }

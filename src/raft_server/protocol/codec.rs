@@ -25,10 +25,10 @@ impl From<Malformed> for Reason {
 }
 
 /// The version of frames, and of the headers of plain snapshots.
-pub(super) const VERSION: u8 = 1;
+pub(crate) const VERSION: u8 = 1;
 
 /// Appends fields.
-pub(super) trait Put {
+pub(crate) trait Put {
     fn put_u16(&mut self, number: u16);
     fn put_u32(&mut self, number: u32);
     fn put_u64(&mut self, number: u64);
@@ -86,20 +86,20 @@ impl Put for Vec<u8> {
     }
 }
 
-pub(super) fn length(count: usize) -> u32 {
+pub(crate) fn length(count: usize) -> u32 {
     u32::try_from(count).expect("no field is larger than a frame")
 }
 
 /// Takes fields from the front of bytes. No count leads to an allocation before its items were read.
 #[derive(Clone)]
-pub(super) struct Reader<'a>(pub &'a [u8]);
+pub(crate) struct Reader<'a>(pub &'a [u8]);
 
 impl<'a> Reader<'a> {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub(super) fn take(&mut self, count: usize) -> Result<&'a [u8], Malformed> {
+    pub(crate) fn take(&mut self, count: usize) -> Result<&'a [u8], Malformed> {
         self.0.split_off(..count).ok_or(Malformed::Truncated)
     }
 
@@ -109,58 +109,58 @@ impl<'a> Reader<'a> {
         Ok(*array)
     }
 
-    pub(super) fn u8(&mut self) -> Result<u8, Malformed> {
+    pub(crate) fn u8(&mut self) -> Result<u8, Malformed> {
         self.array().map(u8::from_le_bytes)
     }
 
-    pub(super) fn u16(&mut self) -> Result<u16, Malformed> {
+    pub(crate) fn u16(&mut self) -> Result<u16, Malformed> {
         self.array().map(u16::from_le_bytes)
     }
 
-    pub(super) fn u32(&mut self) -> Result<u32, Malformed> {
+    pub(crate) fn u32(&mut self) -> Result<u32, Malformed> {
         self.array().map(u32::from_le_bytes)
     }
 
-    pub(super) fn u64(&mut self) -> Result<u64, Malformed> {
+    pub(crate) fn u64(&mut self) -> Result<u64, Malformed> {
         self.array().map(u64::from_le_bytes)
     }
 
-    pub(super) fn flag(&mut self) -> Result<bool, Malformed> {
+    pub(crate) fn flag(&mut self) -> Result<bool, Malformed> {
         self.u8().map(|byte| byte != 0)
     }
 
-    pub(super) fn version(&mut self) -> Result<(), Malformed> {
+    pub(crate) fn version(&mut self) -> Result<(), Malformed> {
         match self.u8()? {
             VERSION => Ok(()),
             other => Err(Malformed::Version(other)),
         }
     }
 
-    pub(super) fn bytes(&mut self) -> Result<&'a [u8], Malformed> {
+    pub(crate) fn bytes(&mut self) -> Result<&'a [u8], Malformed> {
         let length = self.u32()?;
         self.take(length as usize)
     }
 
-    pub(super) fn node(&mut self) -> Result<NodeId, Malformed> {
+    pub(crate) fn node(&mut self) -> Result<NodeId, Malformed> {
         let node = NodeId(self.u64()?);
         if node == NodeId(0) { Err(Malformed::Invalid("node ID")) } else { Ok(node) }
     }
 
-    pub(super) fn address(&mut self) -> Result<&'a str, Malformed> {
+    pub(crate) fn address(&mut self) -> Result<&'a str, Malformed> {
         let text = str::from_utf8(self.bytes()?).ok();
         let fits = |text: &&str| (1..=Address::BYTES_MAX).contains(&text.len());
         text.filter(fits).ok_or(Malformed::Invalid("address"))
     }
 
-    pub(super) fn member(&mut self) -> Result<(NodeId, Address), Malformed> {
+    pub(crate) fn member(&mut self) -> Result<(NodeId, Address), Malformed> {
         Ok((self.node()?, self.address()?.into()))
     }
 
-    pub(super) fn addresses(&mut self) -> Result<BTreeMap<NodeId, Address>, Malformed> {
+    pub(crate) fn addresses(&mut self) -> Result<BTreeMap<NodeId, Address>, Malformed> {
         (0..self.u32()?).map(|_| self.member()).collect()
     }
 
-    pub(super) fn members(&mut self) -> Result<Members, Malformed> {
+    pub(crate) fn members(&mut self) -> Result<Members, Malformed> {
         let members = Members { voters: self.addresses()?, learners: self.addresses()? };
         members.check().map_err(|_| Malformed::Invalid("list of members"))?;
         Ok(members)
