@@ -118,7 +118,12 @@ pub(crate) enum Word<'a> {
         sequence: u64,
         bytes: &'a [u8],
     },
-    /// Either end of a transfer is still at work on it.
+    /// The sender has so many chunks of a snapshot, and will need the log after it.
+    Fetching {
+        transfer: u64,
+        chunks: u64,
+    },
+    /// Answers a repeated fetch whose chunk is being read, or is on its way.
     Busy {
         transfer: u64,
     },
@@ -159,6 +164,7 @@ const CHUNK: u8 = 11;
 const PIECE: u8 = 12;
 const BUSY: u8 = 13;
 const DENIED: u8 = 14;
+const FETCHING: u8 = 15;
 
 impl<'a> Frame<'a> {
     /// Appends what comes before the notes.
@@ -231,6 +237,7 @@ impl<'a> Note<'a> {
             Self::Member { word: Word::Fetch { .. }, .. } => FETCH,
             Self::Member { word: Word::Chunk { .. }, .. } => CHUNK,
             Self::Member { word: Word::Busy { .. }, .. } => BUSY,
+            Self::Member { word: Word::Fetching { .. }, .. } => FETCHING,
             Self::Member { word: Word::Denied { .. }, .. } => DENIED,
         }
     }
@@ -256,7 +263,7 @@ impl<'a> Note<'a> {
                 is_complete: body.flag()?,
             })),
             ABSENT => Self::Absent,
-            RAFT..=CHUNK | BUSY | DENIED => {
+            RAFT..=CHUNK | BUSY..=FETCHING => {
                 Self::Member { identity: body.u64()?, word: Word::decode(kind, body)? }
             }
             _ => return Ok(None),
@@ -303,7 +310,7 @@ impl<'a> Word<'a> {
                 out.put_u64(place.0);
                 out.put_u64(merged.0);
             }
-            Self::Fetch { transfer, sequence } => {
+            Self::Fetch { transfer, sequence } | Self::Fetching { transfer, chunks: sequence } => {
                 out.put_u64(*transfer);
                 out.put_u64(*sequence);
             }
@@ -346,6 +353,7 @@ impl<'a> Word<'a> {
                     Denial::Members(body.members()?)
                 },
             },
+            FETCHING => Self::Fetching { transfer: body.u64()?, chunks: body.u64()? },
             BUSY => Self::Busy { transfer: body.u64()? },
             _ => Self::Chunk { transfer: body.u64()?, sequence: body.u64()?, bytes: body.0 },
         })

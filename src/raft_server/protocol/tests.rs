@@ -8,7 +8,7 @@ use sunstar_merge::Cut;
 use sunstar_raft::{Message, MessageBody};
 
 use super::codec::{Malformed, Put};
-use super::frame::{Description, Frame, Note, Sender, Word};
+use super::frame::{Denial, Description, Frame, Health, Note, Piece, Pulse, Sender, Word};
 use super::image::{Contents, Header, Packer, Unpacker};
 use super::payload::{Draft, Payload, Ticket};
 use super::roster::{Change, Charter, Roster};
@@ -140,6 +140,50 @@ fn the_bytes_of_version_1_stay_as_they_are() {
         0100000007
     "#]]
     .assert_eq(&(hex(&long[0][..5]) + &hex(&long[1])));
+}
+
+#[test]
+fn the_bytes_that_were_added_later_stay_as_they_are() {
+    let health = Health { is_full: true, is_slow: false, missed: vec![NodeId(3)] };
+    let members = roster().members;
+    let words = [
+        Word::Busy { transfer: 7 },
+        Word::Denied { ticket: TICKET, denial: Denial::Veto("no".to_owned()) },
+        Word::Denied { ticket: TICKET, denial: Denial::Members(members.clone()) },
+        Word::Fetching { transfer: 7, chunks: 8 },
+    ];
+    let plain = [
+        Note::Ping(Some(Pulse { mark: 7, date: WallTime(8), health })),
+        Note::Piece(Piece { note: 7, length: 9, offset: 4, bytes: b"xy" }),
+    ];
+    let mut lines = String::new();
+    for note in plain.into_iter().chain(words.map(|word| Note::Member { identity: 0xEF, word })) {
+        let mut bytes = Vec::new();
+        note.encode(GROUP, &mut bytes);
+        assert_eq!(Frame::decode_notes(&bytes), Ok(vec![(GROUP, note)]));
+        lines += &hex(&bytes);
+    }
+    for contents in [Contents::Records { ahead: 7 }, Contents::InMachine, Contents::Tombstone] {
+        let bytes = Header { contents, ..header() }.encode();
+        assert_eq!((bytes[0], Header::decode(&bytes).unwrap().contents), (2, contents));
+        lines += &hex(&bytes[header().encode().len()..]);
+    }
+    let change = Change::Remove(NodeId(2));
+    let conditional = Draft::of_change(&change, Some(&members));
+    assert_eq!(Payload::request_in(conditional.bytes()), Some((change, Some(members))));
+    expect![[r#"
+        01050000001e000000070000000000000008000000000000000100010000000300000000000000
+        0c0500000012000000070000000000000009000000040000007879
+        0d0500000010000000ef000000000000000700000000000000
+        0e050000001f000000ef00000000000000cd00000000000000030000000000000001020000006e6f
+        0e050000002e000000ef00000000000000cd000000000000000300000000000000000100000001000000000000000100
+        00006100000000
+        0f0500000018000000ef0000000000000007000000000000000800000000000000
+        000700000000000000
+        010000000000000000
+        020000000000000000
+        0200000000000000000000000000000000050200000000000000010000000100000000000000010000006100000000
+    "#]].assert_eq(&(lines + &hex(conditional.bytes())));
 }
 
 #[test]

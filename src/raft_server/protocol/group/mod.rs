@@ -14,6 +14,7 @@ mod exporting;
 mod importing;
 mod inauguration;
 mod intake;
+mod laggards;
 mod lane;
 mod leaders;
 mod proposing;

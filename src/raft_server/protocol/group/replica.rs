@@ -174,7 +174,10 @@ impl Replica {
                     self.take_forwarded(context, at, proposal);
                 }
             }
-            Word::Busy { transfer } => self.prolong_transfer(context, from, transfer),
+            Word::Busy { transfer } => self.note_busy(context, transfer),
+            Word::Fetching { transfer, chunks } => {
+                self.note_fetching(context, from, transfer, chunks);
+            }
             Word::Denied { ticket, denial } => desk.commands.denied(ticket, &denial.into()),
             Word::Raft { .. } => {}
             Word::Fill { lane, stamp } => {

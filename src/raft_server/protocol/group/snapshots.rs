@@ -182,14 +182,7 @@ impl Replica {
         let slowest = followers.filter_map(|node| lane.raft.match_index(node)).min();
         // A follower that lags may still need what came after the previous snapshot, or after the one that it fetches.
         let lagging = slowest.map(|index| index.max(previous.lanes[&lane.log].index));
-        let fetching = self.snapshots.sendings.iter().map(|(&node, sending)| {
-            sending.cut.lanes[&lane.log].index.max(
-                lane.raft
-                    .match_index(node)
-                    .filter(|_| !lane.raft.is_member_in_doubt(node))
-                    .unwrap_or_default(),
-            )
-        });
+        let fetching = self.kept_after(context, lane).into_iter();
         let trailing = trailing_after(lane, snapshot.index, log_share(context) / 4);
         let keep_from = fetching.chain(lagging).fold(trailing, Index::min).next();
         context.journal.stage(lane.log, Record::Trim(snapshot.index));

@@ -7,6 +7,8 @@
 //! the follower has caught up, so either side may give a transfer up without a word. A side that needs long, for its
 //! link or its state machine, says that it is busy.
 
+use std::collections::BTreeSet;
+
 use sunstar_base::{Index, Micros, NodeId};
 use sunstar_raft::Input;
 
@@ -14,22 +16,14 @@ use super::desk::Desk;
 use super::lane::Lane;
 use super::replica::Replica;
 use super::state::snapshots::Writing;
-use super::state::transfers::{Fetching, Sending};
+use super::state::transfers::{Fetching, SILENCE_TIMEOUTS, Sending};
 use crate::api::error::Reason;
 use crate::parts::CHUNK_BYTES_MAX;
 use crate::protocol::context::Context;
-use crate::protocol::deadline::NEVER;
 use crate::protocol::frame::Word;
 use crate::protocol::image::{Contents, Header};
 use crate::protocol::jobs::{Job, Pipe};
 use crate::protocol::link::Subject;
-
-/// Election timeouts without a word from the other side, after which a transfer is given up.
-const SILENCE_TIMEOUTS: u64 = 10;
-
-/// The log that is kept for a transfer: this multiple of `log_bytes` and the snapshot, and at least so many bytes.
-const KEPT_RATIO: u64 = 4;
-const KEPT_BYTES_MIN: u64 = 64 << 20;
 
 impl Replica {
     pub(super) fn offer_snapshot(&self, context: &mut Context, at: usize, to: NodeId) {
@@ -70,6 +64,7 @@ impl Replica {
                 pipe: None,
                 silent_since: None,
                 again_at: context.now,
+                tell_at: context.now,
             });
         }
     }
@@ -123,11 +118,12 @@ impl Replica {
         transfer: u64,
         sequence: u64,
     ) {
+        self.note_fetching(context, from, transfer, sequence);
         let sendings = &mut self.snapshots.sendings;
         if sequence == 0 && sendings.get(&from).is_none_or(|it| it.transfer != transfer) {
             let (pipe, theirs) = Pipe::pair();
             let cut = self.snapshots.stored.header.cut.clone();
-            let (count, last, ends_at) = (0, Vec::new(), NEVER);
+            let (count, last, ends_at) = (0, Vec::new(), context.after_timeouts(SILENCE_TIMEOUTS));
             sendings.insert(
                 from,
                 Sending {
@@ -138,7 +134,7 @@ impl Replica {
                     count,
                     last,
                     is_next_wanted: false,
-                    lag: u64::MAX,
+
                     ends_at,
                 },
             );
@@ -146,7 +142,6 @@ impl Replica {
         let Some(sending) = sendings.get_mut(&from).filter(|it| it.transfer == transfer) else {
             return;
         };
-        sending.ends_at = context.after_timeouts(SILENCE_TIMEOUTS);
         // A former leader may have handed over because its disk hangs, and must let the follower go to the next.
         let is_reading = sending.is_next_wanted
             && !sending.pipe.is_over()
@@ -159,41 +154,36 @@ impl Replica {
         }
     }
 
-    /// The other end of a transfer is still at work.
-    pub(super) fn prolong_transfer(&mut self, context: &Context, from: NodeId, transfer: u64) {
-        if let Some(sending) =
-            self.snapshots.sendings.get_mut(&from).filter(|it| it.transfer == transfer)
-        {
-            sending.ends_at = context.after_timeouts(SILENCE_TIMEOUTS);
-        } else if let Writing::Fetching(fetching) = &mut self.snapshots.writing
+    /// The sender of a snapshot is still at work on the next chunk.
+    pub(super) fn note_busy(&mut self, context: &Context, transfer: u64) {
+        if let Writing::Fetching(fetching) = &mut self.snapshots.writing
             && fetching.transfer == transfer
         {
             fetching.silent_since = fetching.silent_since.and(Some(context.now));
         }
     }
 
-    /// A sending keeps the log after its snapshot. So it outlasts its transfer while the follower gains on that log, and
-    /// ends early once a new snapshot would be far cheaper than the log.
-    fn end_sendings(&mut self, context: &Context) {
-        let (lanes, stored) = (&self.lanes, &self.snapshots.stored);
-        self.snapshots.sendings.retain(|&node, sending| {
-            let kept = lanes.iter().map(|lane| lane.raft.entries_bytes() as u64).sum::<u64>();
-            let state = stored.bytes.max(sending.count * CHUNK_BYTES_MAX as u64);
-            let usual = context.config.log_bytes.saturating_add(state).saturating_mul(KEPT_RATIO);
-            if kept > usual.max(KEPT_BYTES_MIN) && sending.cut.index < stored.header.cut.index {
-                return false;
+    /// Tells the sender and the leaders of all lanes that the transfer goes on.
+    fn tell_fetching(&mut self, context: &mut Context) {
+        let Writing::Fetching(fetching) = &mut self.snapshots.writing else { return };
+        if context.now >= fetching.tell_at {
+            fetching.tell_at = context.after_timeouts(1);
+            let Fetching { from, transfer, sequence, .. } = *fetching;
+            let leaders = self
+                .lanes
+                .iter()
+                .filter(|lane| !lane.is_leader())
+                .filter_map(|lane| lane.raft.leader());
+            for node in leaders.chain([from]).collect::<BTreeSet<_>>() {
+                self.send(context, node, Word::Fetching { transfer, chunks: sequence });
             }
-            if sending.ends_at > context.now {
-                return true;
-            }
-            let lag = lanes.iter().filter_map(|lane| lane.raft.lag(node)).sum();
-            sending.ends_at = context.after_timeouts(SILENCE_TIMEOUTS);
-            sending.is_whole() && (1..std::mem::replace(&mut sending.lag, lag)).contains(&lag)
-        });
+        }
     }
 
     pub(super) fn tend_transfers(&mut self, context: &mut Context, desk: &mut Desk) {
-        self.end_sendings(context);
+        self.snapshots.sendings.retain(|_, sending| sending.ends_at > context.now);
+        self.review_laggards(context);
+        self.tell_fetching(context);
         self.begin_sendings(context, desk);
         let mut served = Vec::new();
         for (&node, sending) in self.snapshots.sendings.iter_mut().filter(|it| it.1.is_next_wanted)
@@ -249,12 +239,8 @@ impl Replica {
         let (from, transfer, sequence) = (fetching.from, fetching.transfer, fetching.sequence);
         let is_busy = fetching.is_whole || fetching.pipe.as_ref().is_some_and(|it| !it.has_room());
         let is_repeat = fetching.silent_since.is_some();
-        if (is_busy || is_repeat) && context.now < fetching.again_at {
+        if is_busy || is_repeat && context.now < fetching.again_at {
             return;
-        }
-        if is_busy {
-            fetching.again_at = context.after_timeouts(1);
-            return self.send(context, from, Word::Busy { transfer });
         }
         // The pauses double, since a leader before 0.1.5 answers each repeat with a copy.
         let silence = context.now.since(*fetching.silent_since.get_or_insert(context.now));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{Index, NodeId, Time};
 
-use super::transfers::{Fetching, Sending};
+use super::transfers::{Fetching, Laggard, Sending};
 use crate::api::error::{Error, Reason};
 use crate::protocol::calls::{Done, Export};
 use crate::protocol::context::Context;
@@ -22,6 +22,7 @@ pub(crate) struct Snapshots {
     pub writing: Writing,
     /// The followers that fetch a snapshot from here.
     pub sendings: BTreeMap<NodeId, Sending>,
+    pub laggards: BTreeMap<NodeId, Laggard>,
     /// Bytes of the entries applied since the last snapshot began.
     pub log_bytes: u64,
     /// Whether the stored snapshot could not be read. The state in memory is sound, so a new one mends it.
@@ -59,6 +60,7 @@ impl Snapshots {
             stored,
             writing: Writing::Nothing,
             sendings: BTreeMap::new(),
+            laggards: BTreeMap::new(),
             log_bytes: 0,
             is_unreadable: false,
             retry_at: Time(0),

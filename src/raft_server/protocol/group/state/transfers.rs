@@ -5,6 +5,9 @@ use sunstar_merge::Cut;
 
 use crate::protocol::jobs::Pipe;
 
+/// Election timeouts without a word from the other side, after which a transfer is given up.
+pub(crate) const SILENCE_TIMEOUTS: u64 = 10;
+
 pub(crate) struct Fetching {
     pub from: NodeId,
     pub transfer: u64,
@@ -17,8 +20,10 @@ pub(crate) struct Fetching {
     pub pipe: Option<Pipe>,
     /// While the next chunk is asked for: since when nothing was heard of it.
     pub silent_since: Option<Time>,
-    /// When the leader is next asked again, or told that this member is busy.
+    /// When that chunk is asked for again.
     pub again_at: Time,
+    /// When the leaders are next told that the transfer goes on.
+    pub tell_at: Time,
 }
 
 pub(crate) struct Sending {
@@ -33,13 +38,20 @@ pub(crate) struct Sending {
     pub last: Vec<u8>,
     pub is_next_wanted: bool,
     pub ends_at: Time,
-    /// After the transfer: the entries that the follower lacked when `ends_at` was last reached.
+}
+
+/// A member for which the log is kept.
+pub(crate) struct Laggard {
+    /// The chunks of its snapshot so far.
+    pub chunks: u64,
+    pub review_at: Time,
+    /// The entries that it lacked at the last review.
     pub lag: u64,
 }
 
 impl Fetching {
     pub(crate) fn deadline(&self) -> Time {
-        self.again_at
+        self.silent_since.map_or(self.tell_at, |_| self.again_at.min(self.tell_at))
     }
 }
 
