@@ -207,6 +207,11 @@ impl<M: Replicated> Cluster<M> {
         self.seat(node).disk.clone()
     }
 
+    /// The clock of a host that runs, to set its date. A restart brings a new one.
+    pub fn clock(&self, node: NodeId) -> Option<VirtualClock> {
+        self.seat(node).process.as_ref().map(|process| process.clock.clone())
+    }
+
     /// All hosts that are not retired, whether or not they run or are members.
     pub fn nodes(&self) -> Vec<NodeId> {
         let seats = self.shared.seats.borrow();

@@ -3,10 +3,16 @@
 //! `SUNSTAR_RAFT_SERVER_SEEDS=from..to` selects other seeds, and `SUNSTAR_RAFT_SERVER_TRACE=1` prints what the hosts send.
 
 mod commands;
+mod disk_store;
 mod founding;
+mod hardships;
 mod hosts;
 mod members;
+mod moves;
+mod on_disk;
+mod oversight;
 mod salvage;
+mod sessions;
 mod slow_machine;
 mod snapshots;
 mod store;
@@ -22,7 +28,7 @@ use crate::parts::{Parts, TimeoutDetector};
 use crate::protocol::assembly::Assembly;
 use crate::protocol::frame::{Frame, Note};
 use crate::testing::{Cluster, ClusterConfig, Disk, VirtualClock};
-use crate::{Error, Host, HostConfig, Phase, Reason, Replicated, Status};
+use crate::{Error, Host, HostConfig, Metrics, Phase, Reason, Replicated, Status};
 
 const N1: NodeId = NodeId(1);
 const N2: NodeId = NodeId(2);
@@ -70,6 +76,10 @@ async fn status<M: Replicated>(cluster: &Cluster<M>, node: NodeId) -> Status {
     cluster.server(node).await.status().await.expect("it runs")
 }
 
+async fn metrics<M: Replicated>(cluster: &Cluster<M>, node: NodeId) -> Metrics {
+    cluster.server(node).await.metrics().await.expect("it runs")
+}
+
 async fn reach_phase(cluster: &Cluster<Store>, node: NodeId, phase: Phase) {
     while status(cluster, node).await.phase != phase {
         cluster.sleep(50 * MILLISECOND).await;
@@ -77,7 +87,7 @@ async fn reach_phase(cluster: &Cluster<Store>, node: NodeId, phase: Phase) {
 }
 
 /// Submits enough commands, one by one, that the logs are cut several times.
-async fn fill(cluster: &Cluster<Store>, node: NodeId) {
+async fn fill<M: Replicated>(cluster: &Cluster<M>, node: NodeId) {
     for _ in 0..60 {
         cluster.server(node).await.submit("f0123456789").await.expect("the group works");
     }

@@ -8,8 +8,8 @@ use sunstar_base::{Micros, NodeId, Time, WallTime};
 use super::store::Store;
 use super::{GROUP, SECOND, clusters};
 use crate::parts::{Clock, Parts, TimeoutDetector};
-use crate::testing::{Disk, VirtualClock};
-use crate::{BoxError, GroupConfig, Host, HostConfig, Members, Position, StateMachine};
+use crate::testing::{Cluster, Disk, VirtualClock};
+use crate::{BoxError, GroupConfig, GroupId, Host, HostConfig, Members, Position, StateMachine};
 
 /// The simulation's time, and what the machine has spent. Nothing else makes time pass within a turn.
 struct SlowedClock(VirtualClock, Rc<Cell<Micros>>);
@@ -32,6 +32,9 @@ impl Clock for SlowedClock {
     }
 }
 
+/// What it takes to give or to restore a record.
+const RECORD_MICROS: u64 = 10_000;
+
 struct Slow(Store, Rc<Cell<Micros>>);
 
 impl StateMachine for Slow {
@@ -43,28 +46,36 @@ impl StateMachine for Slow {
     }
 
     fn snapshot(&self) -> impl Iterator<Item = Vec<u8>> + 'static {
-        self.0.snapshot()
+        let spent = self.1.clone();
+        self.0.snapshot().inspect(move |_| spent.update(|spent| Micros(spent.0 + RECORD_MICROS)))
     }
 
     fn restore(&mut self, record: &[u8]) -> Result<(), BoxError> {
+        self.1.update(|spent| Micros(spent.0 + RECORD_MICROS));
         self.0.restore(record)
     }
+}
+
+/// A further host, and the time that its machines have spent.
+fn slow_host(cluster: &Cluster<Store>) -> (Host, Rc<Cell<Micros>>) {
+    let (node, spent, disk) =
+        (NodeId(9), Rc::<Cell<Micros>>::default(), Disk::new(cluster.simulation()));
+    let config = HostConfig::new(node, "slow");
+    let transport = cluster.network().bind(&config.address);
+    let clock = SlowedClock(VirtualClock::new(cluster.simulation()), spent.clone());
+    let parts = Parts::new(disk.open(), transport, TimeoutDetector::new(SECOND), clock);
+    let (host, work) = Host::new(config, parts).expect("valid settings");
+    cluster.spawn(work);
+    (host, spent)
 }
 
 #[test]
 fn a_slow_entry_takes_many_turns_and_is_seen_only_whole() {
     const COMMANDS: usize = 40;
     for cluster in clusters(1, |_| {}) {
-        let (node, spent, disk) =
-            (NodeId(9), Rc::<Cell<Micros>>::default(), Disk::new(cluster.simulation()));
-        let config = HostConfig::new(node, "slow");
-        let transport = cluster.network().bind(&config.address);
-        let clock = SlowedClock(VirtualClock::new(cluster.simulation()), spent.clone());
-        let parts = Parts::new(disk.open(), transport, TimeoutDetector::new(SECOND), clock);
-        let (host, work) = Host::new(config, parts).unwrap();
-        cluster.spawn(work);
+        let (host, spent) = slow_host(&cluster);
         cluster.block_on(async {
-            let group = GroupConfig::new(GROUP, Members::new([(node, "slow")]));
+            let group = GroupConfig::new(GROUP, Members::new([(host.node(), "slow")]));
             let server =
                 host.start(group, move || Slow(Store::default(), spent.clone())).await.unwrap();
             server.ready().await.unwrap();
@@ -90,4 +101,35 @@ fn a_slow_entry_takes_many_turns_and_is_seen_only_whole() {
             }
         });
     }
+}
+
+#[test]
+fn a_host_serves_other_groups_between_slow_records() {
+    let cluster = Cluster::new(1, 1, Store::default);
+    let (host, spent) = slow_host(&cluster);
+    let start = |id| {
+        let (config, spent) =
+            (GroupConfig::new(GroupId(id), Members::new([(host.node(), "slow")])), spent.clone());
+        host.start(config, move || {
+            Slow(Store((0..100).map(|key| (key, Vec::new())).collect()), spent.clone())
+        })
+    };
+    cluster.block_on(async {
+        let (server, other) = (start(1).await.unwrap(), start(2).await.unwrap());
+        server.ready().await.unwrap();
+        let work = async {
+            server.snapshot().await.unwrap();
+            server.stop().await.unwrap();
+            start(1).await.unwrap();
+        };
+        let watch = async {
+            loop {
+                let before = spent.get().0;
+                other.status().await.unwrap();
+                assert!(spent.get().0 - before <= 4 * RECORD_MICROS);
+            }
+        };
+        futures_lite::future::or(watch, work).await;
+        assert_eq!(spent.get().0, 200 * RECORD_MICROS);
+    });
 }

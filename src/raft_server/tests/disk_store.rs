@@ -1,0 +1,203 @@
+//! A machine on a simulated disk, which keeps no more than a `DiskStateMachine` must.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use super::MILLISECOND;
+use super::store::Store;
+use crate::sessions::{SessionStore, Sessions};
+use crate::testing::{Cluster, ClusterConfig, Simulation};
+use crate::{
+    BoxError, DiskStateMachine, OnDisk, Position, RecordReader, RecordWriter, SnapshotId,
+    StateMachine,
+};
+
+pub(super) type DiskCluster = Cluster<OnDisk<Sessions<DiskStore>>>;
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Commit {
+    pub store: Store,
+    rows: BTreeMap<Vec<u8>, Vec<u8>>,
+    applied: u64,
+}
+
+/// What outlives a machine's crashes.
+#[derive(Default)]
+pub(super) struct Device {
+    /// The last durable commit, and those after it.
+    pub commits: RefCell<Vec<Commit>>,
+    /// The snapshots that this start has not dropped.
+    pub snapshots: RefCell<BTreeSet<SnapshotId>>,
+    /// The commands that this start has executed.
+    pub executed: Cell<u64>,
+    /// The operation that fails, and the one that does not complete.
+    pub failing: Cell<&'static str>,
+    pub hanging: Cell<&'static str>,
+}
+
+#[derive(Clone)]
+pub(super) struct DiskStore {
+    simulation: Simulation,
+    pub device: Rc<Device>,
+    /// What queries see.
+    pub committed: Commit,
+    next: Commit,
+}
+
+pub(super) struct Reader(DiskStore, Vec<Vec<u8>>);
+
+pub(super) fn disk_cluster(config: ClusterConfig) -> DiskCluster {
+    let devices = RefCell::new(BTreeMap::<u64, Rc<Device>>::new());
+    Cluster::on_disk(config, move |simulation, disk| {
+        Sessions::open(DiskStore::open(
+            simulation,
+            devices.borrow_mut().entry(disk).or_default().clone(),
+        ))
+    })
+}
+
+impl DiskStore {
+    /// Goes back to any commit since the last sync.
+    pub(super) fn open(simulation: &Simulation, device: Rc<Device>) -> Self {
+        let mut random = fastrand::Rng::with_seed(simulation.random(u64::MAX));
+        let next = random.choice(device.commits.take()).unwrap_or_default();
+        device.commits.replace(vec![next.clone()]);
+        device.snapshots.take();
+        device.executed.take();
+        Self { simulation: simulation.clone(), device, committed: next.clone(), next }
+    }
+
+    fn check(&self, operation: &str) -> Result<(), BoxError> {
+        if self.device.failing.get() == operation {
+            Err(format!("{operation} fails").into())
+        } else {
+            Ok(())
+        }
+    }
+
+    fn work(
+        &self,
+        operation: &'static str,
+    ) -> impl Future<Output = Result<Rc<Device>, BoxError>> + use<> {
+        let (simulation, device, checked) =
+            (self.simulation.clone(), self.device.clone(), self.check(operation));
+        async move {
+            simulation.sleep(MILLISECOND * (1 << simulation.random(7))).await;
+            while device.hanging.get() == operation {
+                simulation.sleep(100 * MILLISECOND).await;
+            }
+            checked.map(|()| device)
+        }
+    }
+}
+
+impl DiskStateMachine for DiskStore {
+    type Output = usize;
+    type Reader = Reader;
+    type Writer = Self;
+
+    fn applied(&self) -> Result<u64, BoxError> {
+        Ok(self.committed.applied)
+    }
+
+    /// A command that begins with 0 stores nothing.
+    fn apply(&mut self, command: &[u8], position: Position) -> Result<usize, BoxError> {
+        self.check("apply")?;
+        assert!(position.index > self.committed.applied);
+        self.device.executed.update(|count| count + 1);
+        Ok(if command[0] == 0 { 0 } else { self.next.store.apply(command, position) })
+    }
+
+    fn commit(&mut self, applied: u64) -> Result<(), BoxError> {
+        self.check("commit")?;
+        self.next.applied = applied;
+        self.committed = self.next.clone();
+        self.device.commits.borrow_mut().push(self.next.clone());
+        Ok(())
+    }
+
+    fn sync(&mut self) -> impl Future<Output = Result<(), BoxError>> + 'static {
+        let (work, applied) = (self.work("sync"), self.committed.applied);
+        async move {
+            work.await.map(|device| device.commits.borrow_mut().retain(|it| it.applied >= applied))
+        }
+    }
+
+    fn take_snapshot(
+        &mut self,
+        id: SnapshotId,
+    ) -> impl Future<Output = Result<Reader, BoxError>> + 'static {
+        assert!(self.device.snapshots.borrow_mut().insert(id));
+        let row = |(key, value): (&Vec<u8>, &Vec<u8>)| {
+            [&[0, key.len().to_le_bytes()[0]], &key[..], value].concat()
+        };
+        let records =
+            self.committed.store.snapshot().chain(self.committed.rows.iter().map(row)).collect();
+        let (work, reader) = (self.work("take"), Reader(self.clone(), records));
+        async { work.await.and(Ok(reader)) }
+    }
+
+    fn receive_snapshot(
+        &mut self,
+        id: SnapshotId,
+    ) -> impl Future<Output = Result<Self, BoxError>> + 'static {
+        assert!(self.device.snapshots.borrow_mut().insert(id));
+        let (work, writer) =
+            (self.work("receive"), Self { next: Commit::default(), ..self.clone() });
+        async { work.await.and(Ok(writer)) }
+    }
+
+    fn load_snapshot(
+        &mut self,
+        _: SnapshotId,
+        mut writer: Self,
+        applied: u64,
+    ) -> impl Future<Output = Result<Self, BoxError>> + 'static {
+        let work = self.work("load");
+        async move {
+            work.await?.commits.take();
+            writer.commit(applied)?;
+            writer.work("loaded").await.and(Ok(writer))
+        }
+    }
+
+    fn drop_snapshot(
+        &mut self,
+        id: SnapshotId,
+    ) -> impl Future<Output = Result<(), BoxError>> + 'static {
+        assert!(self.device.snapshots.borrow_mut().remove(&id));
+        let work = self.work("drop");
+        async { work.await.map(drop) }
+    }
+}
+
+impl RecordReader for Reader {
+    async fn read(&mut self) -> Result<Option<Vec<u8>>, BoxError> {
+        self.0.work("read").await.map(|_| self.1.pop())
+    }
+}
+
+impl RecordWriter for DiskStore {
+    async fn write(&mut self, record: &[u8]) -> Result<(), BoxError> {
+        self.work("write").await?;
+        let [0, length, row @ ..] = record else { return self.next.store.restore(record) };
+        let (key, value) = row.split_at((*length).into());
+        self.set_session_row(key, Some(value))
+    }
+}
+
+impl SessionStore for DiskStore {
+    fn set_session_row(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), BoxError> {
+        self.next.rows.remove(key);
+        self.next.rows.extend(value.map(|value| (key.to_vec(), value.to_vec())));
+        Ok(())
+    }
+
+    fn visit_session_rows(
+        &self,
+        mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), BoxError>,
+    ) -> Result<(), BoxError> {
+        self.committed.rows.iter().rev().try_for_each(|(key, value)| visit(key, value))
+    }
+}

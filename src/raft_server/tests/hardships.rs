@@ -1,0 +1,253 @@
+//! Faults that last: narrow and broken links, hung and full disks, and wrong dates.
+
+use super::store::Store;
+use super::{N1, N2, N3, SECOND, fill, metrics, on_clusters, rejection, status};
+use crate::testing::{Cluster, ClusterConfig, Conditions};
+use crate::{BoxError, GroupConfig, GroupId, NodeId, Position, Reason, Replicated, StateMachine};
+
+/// Keeps nothing, and answers with the log's time in seconds.
+#[derive(Debug, Default, PartialEq)]
+struct Date;
+
+impl StateMachine for Date {
+    type Output = u64;
+
+    fn apply(&mut self, _: &[u8], position: Position) -> u64 {
+        position.time.0 / 1_000_000
+    }
+
+    fn snapshot(&self) -> impl Iterator<Item = Vec<u8>> + 'static {
+        std::iter::empty()
+    }
+
+    fn restore(&mut self, _: &[u8]) -> Result<(), BoxError> {
+        Ok(())
+    }
+}
+
+/// A cluster whose leaders have come to their places.
+fn steady<M: StateMachine + Default>(voters: u64, lanes: u16) -> Cluster<M> {
+    let mut config = ClusterConfig { lanes, ..ClusterConfig::new(1, voters) };
+    (config.host.log_bytes, config.host.request_timeout) = (8 << 20, 60 * SECOND);
+    let cluster = Cluster::with_config(config, M::default);
+    cluster.block_on(cluster.sleep(15 * SECOND));
+    cluster
+}
+
+/// Runs `work` at 4 Mbit/s. Returns the megabytes that the first host sends, which must keep its leadership and its peers.
+async fn over_narrow_links<M: Replicated>(
+    cluster: &Cluster<M>,
+    work: impl Future<Output = ()>,
+) -> u64 {
+    cluster
+        .network()
+        .set_conditions(Conditions { bytes_per_second: Some(500_000), ..Conditions::default() });
+    let before = metrics(cluster, N1).await;
+    work.await;
+    cluster.sleep(30 * SECOND).await;
+    let after = metrics(cluster, N1).await;
+    assert_eq!(after.leader_changes, before.leader_changes);
+    assert!(after.followers.iter().all(|it| it.is_reachable && it.lag == 0), "{after:?}");
+    (after.host.sent_bytes - before.host.sent_bytes) / 1_000_000
+}
+
+#[test]
+fn large_commands_cross_a_narrow_link_once_and_without_an_election() {
+    let cluster = steady::<Date>(3, 1);
+    cluster.block_on(async {
+        for (node, count, is_late) in
+            [(N1, 1, false), (N2, 1, false), (N1, 100, false), (N1, 1, true)]
+        {
+            let work = async {
+                if is_late {
+                    cluster.crash(N3);
+                }
+                let server = cluster.server(node).await;
+                server.snapshot().await.unwrap();
+                for call in (0..count)
+                    .map(|_| server.submit(vec![7; 4_000_000 / count]))
+                    .collect::<Vec<_>>()
+                {
+                    call.await.unwrap();
+                }
+                if is_late {
+                    // The leader probes with that entry, and repeats its probe with each heartbeat.
+                    cluster.restart(N3);
+                }
+            };
+            assert_eq!(
+                over_narrow_links(&cluster, work).await,
+                8,
+                "{count} from {node}, {is_late}"
+            );
+        }
+    });
+}
+
+#[test]
+fn the_snapshots_of_many_groups_cross_a_narrow_link_once() {
+    let cluster = steady::<Store>(2, 1);
+    cluster.block_on(async {
+        let ([first, second], groups) =
+            ([N1, N2].map(|it| cluster.host(it).unwrap()), (1..=10).map(GroupId));
+        for group in groups.clone() {
+            let server = first
+                .start(GroupConfig::new(group, cluster.members([N1])), Store::default)
+                .await
+                .unwrap();
+            server.submit(vec![7; 2_000_000]).await.unwrap();
+            server.snapshot().await.unwrap();
+        }
+        let work = async {
+            let join = |group| {
+                second.start(GroupConfig::join(group, [cluster.address(N1)]), Store::default)
+            };
+            let (joins, began): (Vec<_>, _) =
+                (groups.map(join).collect(), cluster.simulation().elapsed());
+            fill(&cluster, N2).await;
+            for join in joins {
+                join.await.unwrap().ready().await.unwrap();
+            }
+            assert!(cluster.simulation().elapsed() < began + 50 * SECOND, "the link needs 40 s");
+        };
+        assert_eq!(over_narrow_links(&cluster, work).await, 20);
+    });
+}
+
+#[test]
+fn lanes_leave_broken_links_and_come_back() {
+    for (count, links, serving) in
+        [(3, &[(1, 3)][..], 1..=3), (5, &[(1, 2), (3, 4), (5, 1)], 2..=5)]
+    {
+        let cluster = steady::<Date>(count.into(), count);
+        cluster.block_on(async {
+            for &(one, other) in links {
+                cluster.cut(NodeId(one), NodeId(other));
+            }
+            cluster.sleep(10 * SECOND).await;
+            let terms =
+                async || status(&cluster, N2).await.lanes.iter().map(|it| it.term).sum::<u64>();
+            let before = terms().await;
+            for node in serving {
+                cluster.server(NodeId(node)).await.submit("x").await.unwrap();
+                cluster.sleep(10 * SECOND).await;
+            }
+            assert_eq!(terms().await, before);
+            cluster.heal();
+            cluster.sleep(15 * SECOND).await;
+            assert!(
+                status(&cluster, N2)
+                    .await
+                    .lanes
+                    .iter()
+                    .filter_map(|it| it.leader)
+                    .eq(cluster.nodes())
+            );
+        });
+    }
+}
+
+#[test]
+fn a_member_whose_disk_hangs_hands_over_and_keeps_a_bounded_log() {
+    for (hung, lanes) in [(N1, 1), (N3, 1), (N1, 3)] {
+        let cluster = steady::<Date>(3, lanes);
+        cluster.block_on(async {
+            cluster.disk(hung).set_hung(true);
+            for _ in 0..60 {
+                cluster.server(N2).await.submit(vec![7; 1 << 20]).await.unwrap();
+                cluster.sleep(SECOND / 20).await;
+            }
+            let figures = metrics(&cluster, hung).await;
+            assert!(
+                figures.log_bytes < 36 << 20
+                    && figures.followers.is_empty()
+                    && figures.host.is_disk_stalled,
+                "{figures:?}"
+            );
+            cluster.end_faults();
+            cluster.settle().await;
+        });
+    }
+}
+
+#[test]
+fn a_group_whose_disks_are_all_slow_keeps_its_leader_and_takes_commands() {
+    let cluster = steady::<Date>(3, 1);
+    cluster.block_on(async {
+        for node in cluster.nodes() {
+            cluster.disk(node).set_latency(SECOND * 3 / 2..=2 * SECOND);
+        }
+        let before = status(&cluster, N2).await.lanes[0].term;
+        fill(&cluster, N2).await;
+        assert_eq!(status(&cluster, N2).await.lanes[0].term, before);
+    });
+}
+
+#[test]
+fn full_disks_refuse_commands_serve_reads_and_heal() {
+    on_clusters(3, async |cluster| {
+        cluster.settle().await;
+        for (full, writers) in [(N1, &[N2, N3][..]), (N2, &[]), (N3, &[])] {
+            cluster.disk(full).set_full(true);
+            if full == N3 {
+                cluster.nodes().into_iter().for_each(|node| cluster.restart(node));
+            }
+            cluster.sleep(5 * SECOND).await;
+            for node in [N3, N2, N1] {
+                let server = cluster.server(node).await;
+                if writers.contains(&node) {
+                    server.submit("kx").await.unwrap();
+                } else {
+                    assert!(matches!(rejection(server.submit("kx").await), Reason::DiskFull));
+                    assert_eq!(server.read(|it| it.get(b'k')).await.unwrap().unwrap(), b"xx");
+                }
+            }
+        }
+        cluster.end_faults();
+        cluster.sleep(SECOND).await;
+        fill(cluster, N1).await;
+    });
+}
+
+#[test]
+fn a_full_follower_keeps_its_reserve_for_elections() {
+    let cluster = steady::<Date>(3, 1);
+    cluster.block_on(async {
+        cluster.disk(N3).set_full(true);
+        for _ in 0..30 {
+            cluster.server(N1).await.submit(vec![7; 1 << 20]).await.unwrap();
+        }
+        cluster.crash(N1);
+        cluster.sleep(5 * SECOND).await;
+        assert_eq!(status(&cluster, N3).await.leader(), Some(N2));
+    });
+}
+
+#[test]
+fn one_wrong_date_neither_moves_nor_stops_the_clock() {
+    const YEAR_MILLIS: i64 = 365 * 86_400_000;
+    for (voters, lanes, skew) in
+        [(3, 1, YEAR_MILLIS), (3, 3, YEAR_MILLIS), (3, 1, -YEAR_MILLIS), (1, 1, YEAR_MILLIS)]
+    {
+        let cluster = steady::<Date>(voters, lanes);
+        cluster.block_on(async {
+            let mut last = cluster.server(N1).await.submit("x").await.unwrap();
+            for (skew, restarts) in [(skew, false), (skew, true), (0, false), (0, true)] {
+                cluster
+                    .nodes()
+                    .into_iter()
+                    .filter(|_| restarts)
+                    .for_each(|node| cluster.restart(node));
+                cluster.clock(N1).unwrap().set_skew_millis(skew);
+                cluster.sleep(30 * SECOND).await;
+                let time = cluster.server(N1).await.submit("x").await.unwrap();
+                let passed = time - std::mem::replace(&mut last, time);
+                // An only voter has no other date to compare its own with.
+                assert!(
+                    (29..=31).contains(&passed) || voters == 1 && skew > 0,
+                    "{passed} s with {skew}"
+                );
+            }
+        });
+    }
+}

@@ -1,0 +1,246 @@
+//! Groups that leave their hosts or their addresses, and groups that begin with an export.
+
+use super::disk_store::{DiskStore, disk_cluster};
+use super::store::Store;
+use super::{
+    GROUP, MILLISECOND, N1, N2, N3, SECOND, clusters, fill, lanes_of, outsider, rejection, status,
+};
+use crate::sessions::Sessions;
+use crate::testing::{Cluster, ClusterConfig, Disk};
+use crate::{
+    ConfigError, ExportMode, GroupConfig, GroupId, HostConfig, Members, NodeId, Reason, Replicated,
+};
+
+const NEW: GroupId = GroupId(7);
+
+async fn export<M: Replicated>(cluster: &Cluster<M>, node: NodeId, mode: ExportMode) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    cluster.server(node).await.handle().export_async(mode, &mut bytes).await.expect("it runs");
+    bytes
+}
+
+#[test]
+fn founders_that_have_deleted_a_moved_group_found_it_again_only_when_told_to_forget() {
+    for cluster in clusters(3, |host| host.log_bytes = 1 << 20) {
+        cluster.block_on(async {
+            let (old, new) = (cluster.nodes(), cluster.add_host());
+            fill(&cluster, N1).await;
+            cluster.server(N1).await.change_members(cluster.members([new])).await.unwrap();
+            cluster.retire(new);
+            for forgets in [false, false, true] {
+                for &node in &old {
+                    cluster.server(node).await.stop().await.unwrap();
+                    let host = cluster.host(node).unwrap().handle();
+                    // One tombstone is enough.
+                    if forgets || node != N1 { host.forget(GROUP) } else { host.delete(GROUP) }
+                        .await
+                        .unwrap();
+                }
+                old.iter().for_each(|&node| cluster.restart(node));
+                let read = cluster.server(N1).await.read_barrier().await;
+                assert!(if forgets {
+                    read.is_ok()
+                } else {
+                    matches!(rejection(read), Reason::Moved(_))
+                });
+            }
+        });
+    }
+}
+
+#[test]
+fn a_crash_during_a_deletion_or_an_import_leaves_all_or_nothing() {
+    for imports in [false, true] {
+        let mut outcomes: Vec<_> = (0..30)
+            .map(|millis| {
+                let cluster = Cluster::new(1, 1, Store::default);
+                cluster.block_on(async {
+                    let server = cluster.server(N1).await;
+                    server.submit("kx").await.unwrap();
+                    let (bytes, host) =
+                        (export(&cluster, N1, ExportMode::Current).await, server.host().handle());
+                    let config =
+                        GroupConfig::new(if imports { NEW } else { GROUP }, cluster.members([N1]));
+                    server.stop().await.unwrap();
+                    let imported = config.clone();
+                    cluster.spawn(async move {
+                        if imports {
+                            host.import_async(imported, &bytes[..]).await
+                        } else {
+                            host.delete(GROUP).await
+                        }
+                    });
+                    cluster.sleep(millis * MILLISECOND).await;
+                    cluster.restart_with(N1, config);
+                    let server = futures_lite::future::or(cluster.server(N1), async {
+                        panic!("{:?}", cluster.stopped(N1).await)
+                    });
+                    server.await.read(|it| it.get(b'k')).await.unwrap().is_some()
+                })
+            })
+            .collect();
+        outcomes.dedup();
+        assert_eq!(outcomes, [!imports, imports]);
+    }
+}
+
+#[test]
+fn members_find_each_other_when_all_addresses_change() {
+    for cluster in clusters(3, |_| {}) {
+        cluster.block_on(async {
+            fill(&cluster, N1).await;
+            cluster.settle().await;
+            cluster.nodes().into_iter().for_each(|node| cluster.retire(node));
+            for list in ["1=a,2=b,3=c", "1=b,2=c,3=a"] {
+                let (members, mut servers): (Members, _) = (list.parse().unwrap(), Vec::new());
+                for (node, address) in members.all() {
+                    let config = GroupConfig::with_lanes(
+                        GROUP,
+                        members.clone(),
+                        lanes_of(cluster.simulation().seed()),
+                    );
+                    let host =
+                        outsider(&cluster, HostConfig::new(node, address), &cluster.disk(node));
+                    servers.push(host.start(config, Store::default).await.unwrap());
+                }
+                for server in &servers {
+                    assert_eq!(server.submit("f").await.expect(list), 600);
+                }
+                servers[0].change_members(members).await.unwrap();
+                for server in servers {
+                    server.host().stop().await.unwrap();
+                }
+            }
+        });
+    }
+}
+
+#[test]
+fn a_new_group_cannot_give_a_peer_a_second_address() {
+    let cluster = Cluster::new(1, 2, Store::default);
+    cluster.block_on(async {
+        let config = GroupConfig::new(NEW, cluster.members([N1]).with_voter(N2, "another core"));
+        let reason = rejection(cluster.server(N1).await.host().start(config, Store::default).await);
+        assert!(
+            matches!(reason, Reason::Config(ConfigError::SharedNode { node: N2, .. })),
+            "{reason}"
+        );
+    });
+}
+
+#[test]
+fn the_most_recent_survivor_is_not_the_one_with_the_longest_log() {
+    let cluster = Cluster::new(1, 3, Store::default);
+    cluster.block_on(async {
+        cluster.sleep(15 * SECOND).await;
+        cluster.partition(&[N1]);
+        for _ in 0..100 {
+            drop(cluster.server(N1).await.submit("ux"));
+            cluster.sleep(MILLISECOND).await;
+        }
+        fill(&cluster, N2).await;
+        let (deposed, other) = (status(&cluster, N1).await, status(&cluster, N2).await);
+        assert!(
+            deposed.lanes[0].last_index > other.lanes[0].last_index
+                && deposed.recency() < other.recency()
+        );
+    });
+}
+
+#[test]
+fn a_restarted_survivor_exports_its_commands_and_sessions_into_a_new_group() {
+    for seed in 0..6 {
+        let mut config = ClusterConfig { lanes: lanes_of(seed), ..ClusterConfig::new(seed, 3) };
+        config.host.log_bytes = 1 << 20;
+        let cluster = disk_cluster(config);
+        cluster.block_on(async {
+            let server = cluster.server(N3).await;
+            let request = server.open_session(600 * SECOND).await.unwrap().request(1);
+            server.snapshot().await.unwrap();
+            fill(&cluster, N3).await;
+            assert_eq!(server.submit_once(request, "fx").await.unwrap(), Ok(601));
+            cluster.sleep(SECOND).await;
+            for node in [N1, N2] {
+                cluster.wipe(node);
+            }
+            cluster.nodes().into_iter().for_each(|node| cluster.restart(node));
+            let bytes = export(&cluster, N3, ExportMode::Salvage).await;
+
+            let config =
+                GroupConfig::with_lanes(NEW, cluster.members([N1, N2, N3]), lanes_of(seed / 2));
+            let start = async |node| {
+                let machine =
+                    Sessions::open(DiskStore::open(cluster.simulation(), std::rc::Rc::default()))
+                        .unwrap();
+                cluster.host(node).unwrap().start_on_disk(config.clone(), machine).await.unwrap()
+            };
+            let early = start(N1).await;
+            cluster
+                .host(N2)
+                .unwrap()
+                .handle()
+                .import_async(config.clone(), &bytes[..])
+                .await
+                .unwrap();
+            let importer = start(N2).await;
+            assert!(
+                matches!(rejection(importer.submit("fx").await), Reason::NotFound),
+                "it is the only voter"
+            );
+            for server in [start(N3).await, early, importer] {
+                assert_eq!(server.submit_once(request, "fx").await.unwrap(), Ok(601));
+                assert_eq!(
+                    server.read_stale(|it| it.committed.store.get(b'f')).unwrap().len(),
+                    601
+                );
+            }
+        });
+    }
+}
+
+#[test]
+fn an_import_refuses_a_damaged_export_and_replaces_nothing() {
+    let cluster = Cluster::new(1, 1, Store::default);
+    cluster.block_on(async {
+        let server = cluster.server(N1).await;
+        server.submit("kx").await.unwrap();
+        let (bytes, host) =
+            (export(&cluster, N1, ExportMode::Current).await, server.host().handle());
+        let config = GroupConfig::new(NEW, cluster.members([N1]));
+        for at in 0..bytes.len() {
+            let mut flipped = bytes.clone();
+            flipped[at] ^= 0x10;
+            for damaged in [&bytes[..at], &flipped] {
+                let reason = rejection(host.import_async(config.clone(), damaged).await);
+                assert!(reason.to_string().starts_with("the export cannot be used"), "{reason}");
+            }
+        }
+        host.import_async(config.clone(), &bytes[..]).await.unwrap();
+        let again = rejection(host.import_async(config.clone(), &bytes[..]).await);
+        assert!(matches!(again, Reason::Config(ConfigError::Stored(NEW))), "{again}");
+        assert_eq!(
+            host.start(config, Store::default).await.unwrap().submit("kx").await.unwrap(),
+            2
+        );
+    });
+}
+
+#[test]
+fn an_export_that_nobody_reads_keeps_no_host_from_stopping() {
+    let cluster = Cluster::new(1, 1, Store::default);
+    cluster.block_on(async {
+        let host =
+            outsider(&cluster, HostConfig::new(N2, "alone"), &Disk::new(cluster.simulation()));
+        let server = host
+            .start(GroupConfig::new(NEW, "2=alone".parse().unwrap()), Store::default)
+            .await
+            .unwrap()
+            .handle();
+        server.submit(vec![7; 5 << 20]).await.unwrap();
+        let mut export = std::pin::pin!(server.export_async(ExportMode::Salvage, Vec::new()));
+        assert!(futures_lite::future::poll_once(&mut export).await.is_none());
+        cluster.sleep(SECOND).await;
+        host.stop().await.unwrap();
+        assert!(matches!(rejection(export.await), Reason::Stopped));
+    });
+}

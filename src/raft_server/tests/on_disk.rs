@@ -1,0 +1,199 @@
+//! State machines that store their own state.
+
+use std::rc::Rc;
+
+use super::disk_store::{Device, DiskCluster, DiskStore, disk_cluster};
+use super::store::Store;
+use super::{
+    GROUP, N1, N2, N3, SECOND, clusters, drop_notes, fill, lanes_of, metrics, rejection, seeds,
+    status,
+};
+use crate::protocol::frame::{Note, Word};
+use crate::testing::ClusterConfig;
+use crate::{GroupConfig, NodeId, Reason};
+
+fn on_disks(test: impl AsyncFn(&DiskCluster)) {
+    for seed in seeds(0..2) {
+        let cluster =
+            disk_cluster(ClusterConfig { lanes: lanes_of(seed), ..ClusterConfig::new(seed, 3) });
+        cluster.simulation().set_time_limit(600 * SECOND);
+        cluster.block_on(async {
+            fill(&cluster, N1).await;
+            cluster.settle().await;
+            cluster.sleep(5 * SECOND).await;
+            test(&cluster).await;
+        });
+    }
+}
+
+async fn device(cluster: &DiskCluster, node: NodeId) -> Rc<Device> {
+    cluster.server(node).await.read_stale(|it| it.device.clone())
+}
+
+async fn length(cluster: &DiskCluster, node: NodeId) -> usize {
+    let server = cluster.server(node).await;
+    server.ready().await.expect("it is a member");
+    server.read_stale(|it| it.committed.store.get(b'f').map_or(0, |list| list.len()))
+}
+
+/// Lets a member's machine get ahead of what its host has stored, and restarts it there.
+async fn restart_ahead(cluster: &DiskCluster, node: NodeId) {
+    let device = device(cluster, node).await;
+    device.hanging.set("sync");
+    fill(cluster, node).await;
+    device.commits.replace_with(|commits| commits.pop().into_iter().collect());
+    device.hanging.take();
+    cluster.restart(node);
+}
+
+#[test]
+fn a_restart_executes_only_what_the_machine_lacks() {
+    on_disks(async |cluster| {
+        restart_ahead(cluster, N2).await;
+        cluster.server(N2).await.submit("fx").await.unwrap();
+        assert_eq!(
+            (length(cluster, N2).await, device(cluster, N2).await.executed.get()),
+            (1201, 1)
+        );
+        assert_eq!(metrics(cluster, N2).await.snapshots_installed, 0);
+    });
+}
+
+/// The leader can apply nothing before that follower has its snapshot.
+#[test]
+fn a_machine_that_is_ahead_of_its_log_sends_a_snapshot() {
+    on_disks(async |cluster| {
+        cluster.crash(N3);
+        fill(cluster, N1).await;
+        cluster.server(N1).await.snapshot().await.unwrap();
+        restart_ahead(cluster, N1).await;
+        cluster.crash(N2);
+        cluster.restart(N3);
+        assert_eq!(
+            (length(cluster, N3).await, device(cluster, N3).await.executed.get()),
+            (1800, 0)
+        );
+    });
+}
+
+#[test]
+fn a_joiner_gets_one_snapshot_however_long_each_step_takes() {
+    for step in ["take", "write", "load"] {
+        on_disks(async |cluster| {
+            let joiner = cluster.add_host();
+            for node in cluster.nodes() {
+                device(cluster, node).await.hanging.set(step);
+            }
+            cluster.server(N1).await.add_learner(joiner, cluster.address(joiner)).await.unwrap();
+            for _ in 0..3 {
+                cluster.sleep(12 * SECOND).await;
+                fill(cluster, N1).await;
+            }
+            for node in cluster.nodes() {
+                device(cluster, node).await.hanging.take();
+            }
+            assert_eq!(length(cluster, joiner).await, 2400);
+            assert_eq!(metrics(cluster, joiner).await.snapshots_installed, 1, "{step}");
+        });
+    }
+}
+
+#[test]
+fn a_snapshot_that_fails_is_dropped_and_tried_again() {
+    for step in ["take", "read", "receive", "write"] {
+        on_disks(async |cluster| {
+            cluster.wipe(N3);
+            cluster.restart(N3);
+            for (failing, applied) in [(step, 0), ("drop", 60)] {
+                for node in cluster.nodes() {
+                    device(cluster, node).await.failing.set(failing);
+                }
+                cluster.sleep(25 * SECOND).await;
+                assert_eq!(status(cluster, N3).await.applied, applied, "{step}");
+            }
+            for node in cluster.nodes() {
+                assert!(device(cluster, node).await.snapshots.borrow().is_empty(), "{step}");
+            }
+        });
+    }
+}
+
+#[test]
+fn a_failure_of_the_state_stops_its_server_and_loses_nothing() {
+    for step in ["apply", "commit", "sync", "load", "loaded"] {
+        on_disks(async |cluster| {
+            if step.starts_with("load") {
+                cluster.wipe(N3);
+                cluster.restart(N3);
+            }
+            let device = device(cluster, N3).await;
+            device.failing.set(step);
+            fill(cluster, N1).await;
+            let reason = rejection(cluster.stopped(N3).await);
+            assert!(matches!(&reason, Reason::Machine(text) if text.contains(step)), "{reason}");
+            device.failing.take();
+            cluster.restart(N3);
+            assert_eq!(length(cluster, N3).await, 1200, "{step}");
+        });
+    }
+}
+
+#[test]
+fn a_machine_whose_sync_hangs_keeps_a_bounded_log() {
+    on_disks(async |cluster| {
+        device(cluster, N1).await.hanging.set("sync");
+        for _ in 0..120 {
+            cluster.server(N2).await.submit(vec![0; 1 << 20]).await.unwrap();
+        }
+        assert!(metrics(cluster, N1).await.log_bytes < 70 << 20);
+    });
+}
+
+#[test]
+fn a_member_that_cannot_merge_or_apply_takes_a_bounded_backlog() {
+    let cluster = disk_cluster(ClusterConfig { lanes: 3, ..ClusterConfig::new(1, 3) });
+    cluster.block_on(async {
+        let learner = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N1)]));
+        cluster.sleep(15 * SECOND).await;
+        cluster.cut(N2, learner);
+        drop_notes(&cluster, |_, note| {
+            matches!(note, Note::Member { word: Word::Offer { .. }, .. })
+        });
+        for _ in 0..60 {
+            cluster.server(N1).await.submit(vec![0; 1 << 20]).await.unwrap();
+        }
+        assert!((30 << 20..36 << 20).contains(&metrics(&cluster, learner).await.log_bytes));
+    });
+}
+
+#[test]
+fn a_machine_in_memory_moves_to_disk_and_one_of_another_log_is_refused() {
+    for cluster in clusters(1, |_| {}) {
+        cluster.block_on(async {
+            fill(&cluster, N1).await;
+            cluster.server(N1).await.stop().await.unwrap();
+            let (host, config) = (cluster.host(N1).unwrap(), GroupConfig::join(GROUP, ["unused"]));
+            let start = |device| {
+                host.start_on_disk(config.clone(), DiskStore::open(cluster.simulation(), device))
+            };
+            let device = Rc::<Device>::default();
+            for length in [601, 602] {
+                let server = start(device.clone()).await.unwrap();
+                assert_eq!(server.submit("fx").await.unwrap(), length);
+                server.stop().await.unwrap();
+            }
+            assert!(
+                rejection(start(Rc::default()).await)
+                    .to_string()
+                    .contains("has applied 0 commands")
+            );
+            assert!(
+                rejection(host.start(config.clone(), Store::default).await)
+                    .to_string()
+                    .contains("start_on_disk")
+            );
+            host.delete(GROUP).await.unwrap();
+            assert!(rejection(start(device).await).to_string().contains("has no log"));
+        });
+    }
+}

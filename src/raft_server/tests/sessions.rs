@@ -1,0 +1,152 @@
+//! Commands that are retried run once.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use sunstar_testbed::extent;
+
+use super::disk_store::disk_cluster;
+use super::store::Store;
+use super::{MILLISECOND, N1, N2, SECOND, lanes_of, seeds};
+use crate::sessions::{SessionError, SessionReply, Sessions};
+use crate::testing::{Cluster, ClusterConfig, Faults};
+use crate::{BoxError, Position, Replicated, StateMachine};
+
+/// Three clients append to a list each, and submit every command until it was answered twice. Returns the unknown outcomes.
+fn retry_under_faults<M: Replicated<Output = SessionReply<usize>>>(
+    cluster: &Cluster<M>,
+    store: fn(&M) -> &Store,
+) -> u64 {
+    cluster.start_faults(Faults::all());
+    let unknown = Rc::new(Cell::new(0));
+    let clients = [1, 2, 3].map(|key| {
+        let (cluster, unknown) = (cluster.clone(), unknown.clone());
+        cluster.clone().spawn(async move {
+            let session = loop {
+                if let Ok(session) = cluster.any_server().await.open_session(3600 * SECOND).await {
+                    break session;
+                }
+            };
+            let mut answers = 0;
+            while cluster.simulation().elapsed() < 40 * SECOND {
+                let (sequence, server) = (answers / 2 + 1, cluster.any_server().await);
+                match server.submit_once(session.request(sequence as u64), [key, 0]).await {
+                    Ok(output) => {
+                        assert_eq!(output, Ok(sequence));
+                        answers += 1;
+                        let read = cluster.any_server().await.read(|it| store(it).get(key)).await;
+                        assert!(read.into_iter().all(|list| list == Some(vec![0; sequence])));
+                    }
+                    Err(error) => unknown.update(|count| count + u64::from(error.is_unknown())),
+                }
+                cluster.sleep(30 * MILLISECOND).await;
+            }
+        })
+    });
+    for client in clients {
+        cluster.block_on(client);
+    }
+    unknown.get()
+}
+
+#[test]
+fn retried_commands_run_once_under_all_faults_in_memory_and_on_disk() {
+    let mut unknown = 0;
+    for seed in seeds(0..extent(2, 6)) {
+        let mut config = ClusterConfig { lanes: lanes_of(seed), ..ClusterConfig::new(seed, 3) };
+        config.host.request_timeout = SECOND;
+        let cluster = Cluster::with_config(config.clone(), Sessions::<Store>::default);
+        unknown += retry_under_faults(&cluster, |it| it);
+        cluster.check();
+
+        let cluster = disk_cluster(config);
+        unknown += retry_under_faults(&cluster, |it| &it.committed.store);
+        cluster.end_faults();
+        let servers = cluster.block_on(cluster.settle());
+        let mut states: Vec<_> =
+            servers.iter().map(|it| it.read_stale(|it| it.committed.clone())).collect();
+        states.dedup();
+        assert_eq!(states.len(), 1, "seed {seed}");
+    }
+    assert!(unknown > 0);
+}
+
+#[test]
+fn a_session_refuses_what_it_cannot_run_once() {
+    let cluster = Cluster::new(1, 3, Sessions::<Store>::default);
+    cluster.block_on(async {
+        let (one, other) = (cluster.server(N1).await, cluster.server(N2).await.handle());
+        let session = one
+            .open_session(10 * SECOND)
+            .await
+            .unwrap()
+            .to_string()
+            .parse::<crate::sessions::Session>()
+            .unwrap();
+        for (rest, sequence, oldest, expected) in [
+            (0, 2, 1, Ok(1)),
+            (9, 1, 1, Ok(2)),
+            (9, 2, 2, Ok(1)),
+            (0, 1, 1, Err(SessionError::Forgotten)),
+            (0, 4098, 2, Err(SessionError::TooFarAhead)),
+            (0, 4097, 2, Ok(3)),
+            (11, 4097, 2, Err(SessionError::Expired)),
+        ] {
+            cluster.sleep(rest * SECOND).await;
+            let request = session.request(sequence).with_oldest_pending(oldest);
+            assert_eq!(other.submit_once(request, "kx").await.unwrap(), expected, "{request:?}");
+        }
+        let session = other.open_session(10 * SECOND).await.unwrap();
+        // This command, and the record of its list, begin as those of sessions do.
+        assert_eq!(one.submit_once(session.request(0), b"\xFFsession").await.unwrap(), Ok(7));
+        assert_eq!(
+            one.submit(b"\xFFsession").await.unwrap(),
+            SessionReply::Refused(SessionError::Unreadable)
+        );
+        other.close_session(session).await.unwrap();
+        assert_eq!(
+            one.submit_once(session.request(1), "kx").await.unwrap(),
+            Err(SessionError::Expired)
+        );
+        assert_eq!(one.submit("kx").await.unwrap(), SessionReply::Output(4));
+    });
+    cluster.check();
+}
+
+/// Answers each command with 30 MiB.
+#[derive(Default)]
+struct Wordy;
+
+impl StateMachine for Wordy {
+    type Output = Vec<u8>;
+
+    fn apply(&mut self, _: &[u8], _: Position) -> Vec<u8> {
+        vec![0; 30 << 20]
+    }
+
+    fn snapshot(&self) -> impl Iterator<Item = Vec<u8>> + 'static {
+        std::iter::empty()
+    }
+
+    fn restore(&mut self, _: &[u8]) -> Result<(), BoxError> {
+        Ok(())
+    }
+}
+
+#[test]
+fn the_session_that_was_idle_longest_makes_room() {
+    let cluster = Cluster::new(1, 1, Sessions::<Wordy>::default);
+    cluster.block_on(async {
+        let (server, mut requests) = (cluster.server(N1).await, Vec::new());
+        for _ in 0..3 {
+            requests.push(server.open_session(60 * SECOND).await.unwrap().request(1));
+        }
+        for (at, is_known) in [(0, true), (1, true), (0, true), (2, true), (1, false), (0, true)] {
+            assert_eq!(
+                server.submit_once(requests[at], "").await.unwrap().is_ok(),
+                is_known,
+                "{at}"
+            );
+        }
+    });
+}
