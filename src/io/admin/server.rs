@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use futures_lite::{AsyncRead, AsyncWrite};
+use futures_lite::{AsyncRead, AsyncWrite, future};
 use glommio::{LocalExecutorBuilder, Placement};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -117,6 +117,8 @@ impl Server {
         }
         self.is_refusing.set(false);
         let Ok(address) = stream.peer_addr() else { return };
+        // With Nagle's algorithm, the end of an answer would wait for the client's delayed acknowledgement.
+        _ = stream.set_nodelay(true);
         let (inbox, with_usage) = (self.inbox.clone(), self.with_usage);
         let visit =
             Visit { cluster: self.cluster, address, tls, accepts_plain, names, inbox, with_usage };
@@ -144,6 +146,19 @@ fn run_on_glommio(arrivals: &flume::Receiver<(TcpStream, Visit)>) {
 async fn as_task(stream: TcpStream, visit: Visit) {
     // SAFETY: the descriptor was just given up by its owner, and it is a connected socket.
     let stream = unsafe { glommio::net::TcpStream::from_raw_fd(stream.into_raw_fd()) };
+    with_pulse(converse(stream, visit)).await;
+}
+
+/// Polls `work` at intervals once it has had to wait.
+///
+/// A cancelled timer stays until the executor gets to its task, and at 256 timers glommio stands still for two seconds
+/// for each day that it has run. So a run of connections that are closed on arrival must set none.
+async fn with_pulse(work: impl Future<Output = ()>) {
+    future::or(work, pulse()).await;
+}
+
+/// Wakes its task at intervals, and never completes.
+async fn pulse() {
     let waker = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
     // A task of its own, because the runtime adds a timer each time a sleep is polled.
     let _pulse = glommio::spawn_local(async move {
@@ -152,7 +167,7 @@ async fn as_task(stream: TcpStream, visit: Visit) {
             waker.wake_by_ref();
         }
     });
-    converse(stream, visit).await;
+    future::pending::<()>().await;
 }
 
 async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Visit) {
@@ -216,6 +231,22 @@ mod tests {
     use std::net::{Shutdown, TcpListener};
 
     use super::*;
+
+    #[test]
+    fn a_connection_that_ends_at_once_sets_no_timer() {
+        // A timer would panic here, outside an executor.
+        future::block_on(with_pulse(async {}));
+    }
+
+    #[test]
+    fn answers_are_sent_without_delay() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let server = Server::start(ClusterId(7), Inbox::new(drop), |host| host, false).unwrap();
+        let _client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let stream = listener.accept().unwrap().0;
+        server.serve(stream.try_clone().unwrap(), Names::new([].into_iter()), None, true);
+        assert!(stream.nodelay().unwrap());
+    }
 
     #[test]
     fn without_glommio_a_half_closed_connection_is_served_beside_a_silent_one() {

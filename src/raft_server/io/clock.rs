@@ -1,4 +1,4 @@
-//! The system's clocks, and the timers of the executor.
+//! The system's clocks, and the host's share of its executor's time.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -9,15 +9,14 @@ use rustix::rand::{GetRandomFlags, getrandom};
 use rustix::time::{ClockId, clock_gettime};
 use sunstar_base::{Micros, Time, WallTime};
 
-use super::runtime::{Task, Timer, spawn};
+use super::runtime::watch_executor;
+use super::timers::{Sleep, sleep};
 use crate::parts::Clock;
 
 /// How long a host may work before its executor must poll I/O.
 const TIME_SLICE: Micros = Micros::from_millis(1);
 /// The fewest polls of a time slice. A host that mostly sleeps would otherwise pay for a pause at each poll.
 const SLICE_POLLS_MIN: u32 = 16;
-/// The longest timer. glommio panics on one that overflows its clock.
-const SLEEP_MAX: Duration = Duration::from_hours(1);
 
 /// The kernel's clocks and random numbers. It sleeps only inside a glommio executor or
 /// [`IoBackend::run`](crate::IoBackend::run).
@@ -48,36 +47,16 @@ impl Clock for SystemClock {
     }
 }
 
-/// Completes after `span`, and never before the executor has polled its I/O.
-///
-/// The timer has a task of its own, because glommio registers a timer anew each time that it is polled.
-pub(super) fn sleep(span: Duration) -> Task<()> {
-    spawn(async move {
-        let (mut span, mut has_waited) = (span.clamp(Duration::from_micros(1), SLEEP_MAX), false);
-        // A timer that is over at its first poll has not passed through the reactor.
-        while !has_waited {
-            let mut timer = Timer::new(span);
-            poll_fn(|context| {
-                let poll = Pin::new(&mut timer).poll(context);
-                has_waited |= poll.is_pending();
-                poll
-            })
-            .await;
-            span *= 2;
-        }
-    })
-}
-
 /// Runs `work`, but holds it back after each [`TIME_SLICE`] until the executor has polled its I/O.
 ///
 /// glommio polls I/O when no task is ready, or else every 100 ms. A host and a caller that wake each other are always
 /// ready, so they would starve the sockets and the disk.
 pub(super) async fn paced<T>(work: impl Future<Output = T>) -> T {
-    let mut work = pin!(work);
-    let (mut pause, mut polls, mut resumed_at) = (None::<Task<()>>, 0, SystemClock.now());
+    let (mut work, _watchdog) = (pin!(work), watch_executor());
+    let (mut pause, mut polls, mut resumed_at) = (None::<Sleep>, 0, SystemClock.now());
     poll_fn(|context| {
-        if let Some(task) = &mut pause {
-            ready!(Pin::new(task).poll(context));
+        if let Some(sleep) = &mut pause {
+            ready!(Pin::new(sleep).poll(context));
             (pause, polls, resumed_at) = (None, 0, SystemClock.now());
         }
         let poll = work.as_mut().poll(context);
@@ -148,7 +127,8 @@ mod tests {
 
     #[test]
     fn paced_work_that_is_always_ready_does_not_starve_io() {
-        let builder = LocalExecutorBuilder::default().io_memory(0).preempt_timer(SLEEP_MAX);
+        let builder =
+            LocalExecutorBuilder::default().io_memory(0).preempt_timer(Duration::from_hours(1));
         let Some(executor) = or_stand_aside(builder.make()) else { return };
         executor.run(async {
             let (mut task, mut polls) = (pin!(task_with_io().await), 0);

@@ -7,6 +7,8 @@ pub(crate) mod runtime;
 mod tcp;
 #[cfg(test)]
 mod tests;
+mod timers;
+mod watchdog;
 
 pub use clock::SystemClock;
 pub use disk::{DiskSnapshotReader, DiskSnapshotWriter, DiskStorage};

@@ -7,7 +7,6 @@ use std::cell::RefCell;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use async_executor::LocalExecutor;
 use futures_lite::FutureExt;
@@ -16,6 +15,7 @@ use rustix::event::epoll::{self, CreateFlags};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::refusal;
+use super::watchdog::Watchdog;
 use crate::api::error::Error;
 
 /// The bytes of lockable memory without which glommio does not start.
@@ -47,7 +47,11 @@ impl IoBackend {
     pub fn run<T>(self, future: impl Future<Output = T>) -> Result<T, Error> {
         if self != Self::Epoll {
             match make_glommio() {
-                Ok(executor) => return Ok(executor.run(future)),
+                Ok(executor) => {
+                    let _watchdog =
+                        Watchdog::of(executor.id(), |work| drop(executor.spawn(work).detach()));
+                    return Ok(executor.run(future));
+                }
                 Err(why) if self == Self::IoUring => return Err(refusal(why)),
                 Err(why) => tracing::warn!("running on epoll: {why}"),
             }
@@ -87,6 +91,11 @@ pub(super) fn is_on_epoll() -> bool {
     ON_EPOLL.with_borrow(|executor| executor.strong_count() > 0)
 }
 
+/// Keeps this thread's executor, which may be the caller's own, from stalling until the result is dropped.
+pub(super) fn watch_executor() -> Option<Rc<Watchdog>> {
+    (!is_on_epoll()).then(|| Watchdog::of(glommio::executor().id(), |work| spawn(work).detach()))
+}
+
 /// Starts a task on this thread's executor, which may poll it at once.
 pub(super) fn spawn<T: 'static>(work: impl Future<Output = T> + 'static) -> Task<T> {
     match ON_EPOLL.with_borrow(Weak::upgrade) {
@@ -118,33 +127,6 @@ impl<T> Future for Task<T> {
         match self.get_mut() {
             Self::Glommio(task) => task.poll(context),
             Self::Epoll(task) => task.poll(context),
-        }
-    }
-}
-
-/// A timer of this thread's executor.
-pub(super) enum Timer {
-    Glommio(glommio::timer::Timer),
-    Epoll(async_io::Timer),
-}
-
-impl Timer {
-    pub(super) fn new(span: Duration) -> Self {
-        if is_on_epoll() {
-            Self::Epoll(async_io::Timer::after(span))
-        } else {
-            Self::Glommio(glommio::timer::Timer::new(span))
-        }
-    }
-}
-
-impl Future for Timer {
-    type Output = ();
-
-    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        match self.get_mut() {
-            Self::Glommio(timer) => timer.poll(context).map(drop),
-            Self::Epoll(timer) => timer.poll(context).map(drop),
         }
     }
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use futures_lite::future;
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 
-use super::clock::sleep;
 use super::runtime::IoBackend;
+use super::timers::sleep;
 
 /// Only a test that hangs waits this long.
 pub(super) const PATIENCE: Duration = Duration::from_mins(2);

@@ -15,7 +15,7 @@ use super::end_mark::EndMarkWriter;
 use super::recovery::Found;
 use super::segment::Segment;
 use super::spares::Spares;
-use crate::io::runtime::Timer;
+use crate::io::timers::{Sleep, sleep};
 use crate::parts::{Record, StorageError, StoredLog};
 
 /// The bytes of copies that even the smallest write may carry. They add little to its latency.
@@ -78,7 +78,7 @@ impl Journal {
 
     pub(super) async fn serve(mut self, mut requests: mpsc::UnboundedReceiver<Request>) {
         // One timer serves many writes: it is set again if there was one since it was set. An idle log has none.
-        let mut timer = self.wal.needs_idle_seal().then(|| Timer::new(self.options.idle_delay));
+        let mut timer = self.wal.needs_idle_seal().then(|| sleep(self.options.idle_delay));
         let mut has_written = false;
         loop {
             let event = next_event(&mut requests, timer.as_mut()).await;
@@ -94,7 +94,7 @@ impl Journal {
                     }
                     _ = reply.send(self.health.clone());
                     has_written = timer.is_some();
-                    timer.get_or_insert_with(|| Timer::new(self.options.idle_delay));
+                    timer.get_or_insert_with(|| sleep(self.options.idle_delay));
                 }
                 Event::Request(Some(Request::Close(reply))) => {
                     let closed = self.close(directory).await;
@@ -102,7 +102,7 @@ impl Journal {
                     return;
                 }
                 Event::Timer if has_written => {
-                    (timer, has_written) = (Some(Timer::new(self.options.idle_delay)), false);
+                    (timer, has_written) = (Some(sleep(self.options.idle_delay)), false);
                 }
                 Event::Timer => {
                     timer = None;
@@ -232,7 +232,7 @@ impl Journal {
 
 async fn next_event(
     requests: &mut mpsc::UnboundedReceiver<Request>,
-    timer: Option<&mut Timer>,
+    timer: Option<&mut Sleep>,
 ) -> Event {
     let request = async { Event::Request(requests.next().await) };
     let Some(timer) = timer else { return request.await };

@@ -42,7 +42,7 @@ use self::directory::Directory;
 use self::journal::{Journal, Reply, Request};
 use self::snapshot::Snapshots;
 pub use self::snapshot::{DiskSnapshotReader, DiskSnapshotWriter};
-use super::runtime::spawn;
+use super::runtime::{spawn, watch_executor};
 use crate::parts::{Record, Storage, StorageError, StoredLog};
 
 /// Keeps a host's logs and snapshots in one directory.
@@ -98,6 +98,7 @@ impl DiskStorage {
     }
 
     async fn open_with(path: &Path, node: NodeId, options: Options) -> Result<Self, StorageError> {
+        let _watchdog = watch_executor();
         let files = worker::Worker::start("raft-snapshots", ())?;
         let found = recovery::recover(&files, path, node, options).await?;
         let directory = Arc::clone(&found.directory);

@@ -16,7 +16,7 @@ use super::queues::Inbox;
 use super::socket::{Listener, Socket};
 use super::wire::{Decoder, Greeting, Item, Packet, WireError};
 use crate::api::members::Address;
-use crate::io::clock::sleep;
+use crate::io::timers::sleep;
 use crate::parts::{Arrival, FRAME_BYTES_MAX};
 
 /// Timeouts count sweeps, so that no frame reads a clock, and a pause of this host is not held against its peers.

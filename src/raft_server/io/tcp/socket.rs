@@ -17,8 +17,8 @@ use glommio::net::{Preallocated, TcpListener, TcpStream};
 use rustix::io::{Errno, FdFlags, fcntl_setfd};
 use rustix::net::{SendAncillaryBuffer, SendFlags, Shutdown, getpeername, getsockname, sockopt};
 
-use crate::io::clock::sleep;
 use crate::io::runtime::is_on_epoll;
+use crate::io::timers::sleep;
 
 /// For each of a name's addresses. It lets the kernel repeat a lost SYN once.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

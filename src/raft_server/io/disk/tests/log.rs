@@ -183,7 +183,7 @@ fn an_idle_log_writes_its_closing_batch() {
         let storage = DiskStorage::open_with(directory.path(), NODE, options).await.unwrap();
         write(&storage, GROUP, [RESET, entry(1, 1, 3_000)]).await;
         while batches(&fs::read(&path).unwrap()).len() < 3 {
-            crate::io::clock::sleep(POLL).await;
+            crate::io::timers::sleep(POLL).await;
         }
         // The journal answers only after the closing batch is complete.
         read(&storage, GROUP).await;

@@ -1,0 +1,206 @@
+//! Any number of sleeps on a few of the executor's timers.
+//!
+//! At 256 timers glommio changes to a wheel, which first steps through every millisecond since the executor began: two
+//! seconds of work for each day. That number is soon reached, because glommio adds a timer each time one is polled, and
+//! cannot cancel any after its first 2³². So the sleeps of an executor wait in one queue. A timer of glommio, an *alarm*,
+//! is set only for a deadline before all other alarms. It is polled once before it is due, and is never cancelled.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::rc::{Rc, Weak};
+use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
+
+use futures_lite::FutureExt;
+
+use super::runtime::{Task, is_on_epoll, spawn};
+
+/// The longest sleep. A much longer one would overflow the clock.
+const SLEEP_MAX: Duration = Duration::from_hours(1);
+/// The alarms that are set for their exact deadlines. Each further one is set for half the time that is left, and an hour
+/// can be halved only 42 times.
+const EXACT_ALARMS_MAX: usize = 16;
+
+thread_local! {
+    /// The queue of this thread's latest glommio executor.
+    static QUEUE: RefCell<Weak<Queue>> = const { RefCell::new(Weak::new()) };
+}
+
+/// A sleep that has begun. It may be polled any number of times, and dropped at any time.
+pub(super) enum Sleep {
+    Glommio(Place),
+    Epoll(Task<()>),
+}
+
+/// A sleep's place in the queue.
+pub(super) struct Place {
+    queue: Rc<Queue>,
+    key: Key,
+}
+
+/// A sleep's deadline, and a serial number that tells it from others with that deadline.
+type Key = (Instant, u64);
+
+#[derive(Default)]
+struct Queue {
+    /// The ID of the executor that runs the alarms.
+    executor: usize,
+    /// The sleeps so far.
+    serial: Cell<u64>,
+    /// The sleeps that are not over.
+    sleeps: RefCell<BTreeMap<Key, Waker>>,
+    /// When the alarms ring. The first alarm is due already, or no later than the first sleep.
+    alarms: RefCell<BTreeSet<Instant>>,
+}
+
+/// Completes after `span` or an hour, whichever is less, and never before the executor has polled its I/O.
+pub(super) fn sleep(span: Duration) -> Sleep {
+    let span = span.min(SLEEP_MAX);
+    if is_on_epoll() {
+        return Sleep::Epoll(spawn(wait_in_reactor(span, async_io::Timer::after)));
+    }
+    let queue = Queue::current();
+    let key = (now() + span, queue.serial.replace(queue.serial.get() + 1));
+    queue.sleeps.borrow_mut().insert(key, Waker::noop().clone());
+    queue.set_alarm();
+    Sleep::Glommio(Place { queue, key })
+}
+
+impl Future for Sleep {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        match self.get_mut() {
+            Self::Glommio(Place { queue, key }) => {
+                let mut sleeps = queue.sleeps.borrow_mut();
+                let Some(waker) = sleeps.get_mut(key) else { return Poll::Ready(()) };
+                waker.clone_from(context.waker());
+                Poll::Pending
+            }
+            Self::Epoll(task) => task.poll(context),
+        }
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let _dropped_after_the_borrow = self.queue.sleeps.borrow_mut().remove(&self.key);
+    }
+}
+
+impl Queue {
+    fn current() -> Rc<Self> {
+        // An executor that has ended may have leaked its tasks, and its queue with them.
+        let executor = glommio::executor().id();
+        QUEUE.with_borrow(Weak::upgrade).filter(|it| it.executor == executor).unwrap_or_else(|| {
+            let queue = Rc::new(Self { executor, ..Self::default() });
+            QUEUE.set(Rc::downgrade(&queue));
+            queue
+        })
+    }
+
+    /// Sets an alarm for the first sleep, unless one rings in time.
+    fn set_alarm(self: &Rc<Self>) {
+        let Some(&(deadline, _)) = self.sleeps.borrow().keys().next() else { return };
+        let (now, mut alarms) = (now(), self.alarms.borrow_mut());
+        let mut span = deadline.saturating_duration_since(now);
+        if alarms.first().is_some_and(|&first| first <= now + span) {
+            return;
+        }
+        if alarms.len() >= EXACT_ALARMS_MAX {
+            span /= 2;
+        }
+        alarms.insert(now + span);
+        drop(alarms);
+        let queue = Rc::clone(self);
+        let alarm = async move {
+            wait_in_reactor(span, glommio::timer::Timer::new).await;
+            queue.ring(now + span);
+        };
+        spawn(alarm).detach();
+    }
+
+    /// Ends the sleeps that were due at `alarm`. A later one may have begun since the executor last polled its I/O.
+    fn ring(self: &Rc<Self>, alarm: Instant) {
+        self.alarms.borrow_mut().remove(&alarm);
+        let due = ..=(alarm, u64::MAX);
+        let ended: Vec<_> = self.sleeps.borrow_mut().extract_if(due, |_, _| true).collect();
+        for (_, waker) in ended {
+            waker.wake();
+        }
+        self.set_alarm();
+    }
+}
+
+/// Waits for `span`. A timer that is over at its first poll has not passed through the reactor, so another follows it.
+async fn wait_in_reactor<T: Future>(mut span: Duration, set_timer: fn(Duration) -> T) {
+    let (mut span_min, mut has_waited) = (Duration::from_micros(1), false);
+    while !has_waited {
+        let mut timer = pin!(set_timer(span.max(span_min)));
+        poll_fn(|context| {
+            let poll = timer.as_mut().poll(context);
+            has_waited |= poll.is_pending();
+            poll
+        })
+        .await;
+        (span, span_min) = (Duration::ZERO, 2 * span_min);
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "deadlines must be on the clock of glommio's timers")]
+fn now() -> Instant {
+    Instant::now()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::task::Wake;
+
+    use sunstar_testbed::machine::or_stand_aside;
+
+    use super::*;
+    use crate::IoBackend;
+    use crate::io::tests::run;
+
+    struct Unwanted;
+
+    impl Wake for Unwanted {
+        fn wake(self: Arc<Self>) {
+            panic!("the sleep has ended early");
+        }
+    }
+
+    #[test]
+    fn a_sleep_is_registered_once_however_often_it_is_polled() {
+        run(async {
+            let (mut sleep, counted) = (sleep(SLEEP_MAX), Arc::new(Unwanted));
+            for _ in 0..1_000 {
+                let waker = Waker::from(counted.clone());
+                assert!(sleep.poll(&mut Context::from_waker(&waker)).is_pending());
+            }
+            assert_eq!(Arc::strong_count(&counted), 2);
+            assert!(sleep.poll(&mut Context::from_waker(Waker::noop())).is_pending());
+            assert_eq!(Arc::strong_count(&counted), 1);
+        });
+    }
+
+    #[test]
+    fn thousands_of_sleeps_take_few_timers_and_all_end_also_in_a_second_executor() {
+        for _ in 0..2 {
+            or_stand_aside(IoBackend::IoUring.run(async {
+                (1..3_000).rev().for_each(|seconds| drop(sleep(Duration::from_secs(seconds))));
+                let spans = (0..1_000).rev().map(|step| Duration::from_micros(20 * step));
+                let sleeps: Vec<_> = spans.map(|span| (now() + span, sleep(span))).collect();
+                assert!(Queue::current().alarms.borrow().len() < 64);
+                for (deadline, sleep) in sleeps.into_iter().rev() {
+                    sleep.await;
+                    assert!(now() >= deadline);
+                }
+                assert!(Queue::current().sleeps.borrow().is_empty());
+            }));
+        }
+    }
+}
