@@ -1,5 +1,6 @@
 //! The system's clocks, and the host's share of its executor's time.
 
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::task::ready;
@@ -17,6 +18,11 @@ use crate::parts::Clock;
 const TIME_SLICE: Micros = Micros::from_millis(1);
 /// The fewest polls of a time slice. A host that mostly sleeps would otherwise pay for a pause at each poll.
 const SLICE_POLLS_MIN: u32 = 16;
+
+thread_local! {
+    /// How often this thread's executor has been seen to poll its I/O.
+    static IO_POLLS: Cell<u64> = const { Cell::new(0) };
+}
 
 /// The kernel's clocks and random numbers. It sleeps only inside a glommio executor or
 /// [`IoBackend::run`](crate::IoBackend::run).
@@ -54,7 +60,11 @@ impl Clock for SystemClock {
 pub(super) async fn paced<T>(work: impl Future<Output = T>) -> T {
     let (mut work, _watchdog) = (pin!(work), watch_executor());
     let (mut pause, mut polls, mut resumed_at) = (None::<Sleep>, 0, SystemClock.now());
+    let mut io_polls = IO_POLLS.get();
     poll_fn(|context| {
+        if io_polls != IO_POLLS.get() {
+            (io_polls, polls) = (IO_POLLS.get(), 0);
+        }
         if let Some(sleep) = &mut pause {
             ready!(Pin::new(sleep).poll(context));
             (pause, polls, resumed_at) = (None, 0, SystemClock.now());
@@ -67,6 +77,11 @@ pub(super) async fn paced<T>(work: impl Future<Output = T>) -> T {
         poll
     })
     .await
+}
+
+/// Tells [`paced`] that an operation has passed through the executor's reactor, so that it need not pause for that.
+pub(super) fn note_io_poll() {
+    IO_POLLS.set(IO_POLLS.get() + 1);
 }
 
 /// A random number from the kernel.
@@ -140,6 +155,22 @@ mod tests {
                 }
             })
             .await;
+        });
+    }
+
+    #[test]
+    fn paced_work_is_not_held_back_while_io_is_polled_anyway() {
+        run(async {
+            let (polls, end) = (Cell::new(0), SystemClock.now() + TIME_SLICE + TIME_SLICE);
+            let mut work = pin!(paced(poll_fn(|_| {
+                polls.update(|polls| polls + 1);
+                std::task::Poll::<()>::Pending
+            })));
+            for count in (1..).take_while(|&count| count < 100 || SystemClock.now() < end) {
+                note_io_poll();
+                poll_once(&mut work).await;
+                assert_eq!(polls.get(), count);
+            }
         });
     }
 

@@ -13,6 +13,7 @@ use sunstar_wal::{BLOCK, SegmentId};
 
 use super::directory::{Directory, failed};
 use super::worker::Worker;
+use crate::io::clock::note_io_poll;
 use crate::io::runtime::is_on_epoll;
 use crate::parts::StorageError;
 
@@ -84,6 +85,9 @@ impl Segment {
                 worker.run(write).await
             }
         };
+        if !matches!(self.file, Handle::Blocking(..)) {
+            note_io_poll();
+        }
         let error = match written {
             Ok(count) if count == length => return Ok(()),
             Ok(count) => io::Error::other(format!("the disk took {count} of {length} bytes")),
