@@ -324,6 +324,11 @@ impl Log {
         self.pool.give_back(1)
     }
 
+    /// Keeps a spare segment that was given back, but could not be removed.
+    pub fn keep_spare(&mut self, segment: SegmentId) {
+        self.pool.keep(segment);
+    }
+
     /// A spare segment that is to be removed since there are many and nobody touched it since the last
     /// call.
     pub fn give_back_untouched(&mut self) -> Option<SegmentId> {

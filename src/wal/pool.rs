@@ -89,6 +89,11 @@ impl Pool {
         given
     }
 
+    /// Keeps a spare that was given back, but whose file is still there.
+    pub(super) fn keep(&mut self, segment: SegmentId) {
+        self.spares.push_back(segment);
+    }
+
     /// Gives a spare back that nobody touched since this was last asked, if there are many of them.
     pub(super) fn give_back_untouched(&mut self) -> Option<SegmentId> {
         let untouched = std::mem::replace(&mut self.untouched, self.spares.len());

@@ -21,7 +21,7 @@
 //! The last pieces of slots that another group has frozen may use the reserve, because they were
 //! promised room (`movement`).
 //!
-//! A segment is asked for again every second (`state::storage::persistence`), so room is noticed without a
+//! A segment is asked for again every second (`sunstar_wal::Reserve`), so room is noticed without a
 //! restart. A snapshot that finds no room gets that of the log's spare segments, but for one, and is begun
 //! again: when it succeeds it frees more of them than it took, and may end the shortage by itself.
 

@@ -194,6 +194,15 @@ pub(super) fn closed() -> StorageError {
     StorageError::io("use the storage", io::Error::other("it is closed"))
 }
 
+pub(super) fn is_disk_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+/// Whether the cause of a failure is a full disk.
+pub(super) fn lacks_room(error: &StorageError) -> bool {
+    matches!(error, StorageError::Io { source, .. } if is_disk_full(source))
+}
+
 fn create_durably(path: &Path) -> Result<(), StorageError> {
     let Some(parent) = path.parent().filter(|_| !path.exists()) else { return Ok(()) };
     create_durably(parent)?;

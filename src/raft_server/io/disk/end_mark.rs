@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak, mpsc};
 use futures_channel::oneshot;
 use sunstar_wal::{BatchNumber, EndMark, LogConfig};
 
-use super::directory::{Directory, failed};
+use super::directory::{Directory, failed, is_disk_full};
 use super::worker::Worker;
 use crate::parts::StorageError;
 
@@ -112,8 +112,4 @@ pub(super) fn read(directory: &Directory, log: LogConfig) -> Result<EndMark, Sto
         tracing::warn!(path = %path.display(), "{fault}: it is ignored, and written anew");
     }
     Ok(mark)
-}
-
-fn is_disk_full(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }

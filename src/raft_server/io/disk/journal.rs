@@ -1,7 +1,12 @@
 //! The task that owns the log. It serves one request at a time, and writes the closing batch when they pause.
 
+use std::cell::Cell;
+use std::future::poll_fn;
 use std::io;
+use std::rc::Rc;
 use std::sync::{Arc, Weak};
+use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures_channel::{mpsc, oneshot};
 use futures_lite::{FutureExt, StreamExt};
@@ -14,12 +19,15 @@ use super::directory::{Directory, failed};
 use super::end_mark::EndMarkWriter;
 use super::recovery::Found;
 use super::segment::Segment;
+use super::snapshot::Outcome;
 use super::spares::Spares;
 use crate::io::timers::{Sleep, sleep};
 use crate::parts::{Record, StorageError, StoredLog};
 
 /// The bytes of copies that even the smallest write may carry. They add little to its latency.
 const COPY_BYTES_MIN: u64 = 64 << 10;
+/// How often a log that is not written looks after the segment that it has asked for.
+const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) type Reply<T> = oneshot::Sender<Result<T, StorageError>>;
 
@@ -32,7 +40,9 @@ pub(super) enum Request {
 enum Event {
     /// `None` if the storage was dropped.
     Request(Option<Request>),
+    Snapshot(Outcome),
     Timer,
+    Review,
 }
 
 pub(super) struct Journal {
@@ -42,6 +52,8 @@ pub(super) struct Journal {
     wal: Log,
     contents: Contents,
     spares: Spares,
+    /// What the storage tells its host.
+    is_full: Rc<Cell<bool>>,
     /// Absent if the disk had no room for the file.
     end_mark: Option<EndMarkWriter>,
     /// The segment of the last write.
@@ -53,12 +65,20 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    pub(super) async fn open(found: Found, options: Options) -> Result<Self, StorageError> {
+    pub(super) async fn open(
+        found: Found,
+        options: Options,
+        is_full: Rc<Cell<bool>>,
+    ) -> Result<Self, StorageError> {
         let Found { directory, marker, end_mark, contents, log: mut wal } = found;
         let is_new = marker.segments.is_empty();
-        let mut spares = Spares::start(marker)?;
+        let mut spares = Spares::start(marker, options)?;
         if is_new {
             spares.make_first(&mut wal, &directory).await?;
+        } else if !wal.has_spare() {
+            // The host must know of a full disk before it stores a command, or each start would use up more of the reserve.
+            // An error was logged, and returns when a write needs the file.
+            _ = spares.demand(&mut wal, &directory).await;
         }
         let end_mark = end_mark.map(|file| EndMarkWriter::start(file, &directory)).transpose()?;
         let mut journal = Self {
@@ -67,21 +87,39 @@ impl Journal {
             wal,
             contents,
             spares,
+            is_full,
             end_mark,
             head: None,
             has_retirements: false,
             health: Ok(()),
         };
+        journal.publish_room(&directory);
         journal.mark_end()?;
         Ok(journal)
     }
 
-    pub(super) async fn serve(mut self, mut requests: mpsc::UnboundedReceiver<Request>) {
+    pub(super) async fn serve(
+        mut self,
+        mut requests: mpsc::UnboundedReceiver<Request>,
+        mut outcomes: mpsc::UnboundedReceiver<Outcome>,
+    ) {
         // One timer serves many writes: it is set again if there was one since it was set. An idle log has none.
         let mut timer = self.wal.needs_idle_seal().then(|| sleep(self.options.idle_delay));
-        let mut has_written = false;
+        let (mut has_written, mut review) = (false, None);
         loop {
-            let event = next_event(&mut requests, timer.as_mut()).await;
+            if review.is_none() && self.health.is_ok() && self.spares.is_busy() {
+                review = Some(sleep(REVIEW_INTERVAL));
+            }
+            let event = poll_fn(|context| match outcomes.poll_next(context) {
+                Poll::Ready(Some(outcome)) => Poll::Ready(Event::Snapshot(outcome)),
+                _ if let Poll::Ready(request) = requests.poll_next(context) => {
+                    Poll::Ready(Event::Request(request))
+                }
+                _ if has_rung(&mut timer, context) => Poll::Ready(Event::Timer),
+                _ if has_rung(&mut review, context) => Poll::Ready(Event::Review),
+                _ => Poll::Pending,
+            })
+            .await;
             let Some(directory) = self.directory.upgrade() else { break };
             match event {
                 Event::Request(None) => break,
@@ -90,7 +128,7 @@ impl Journal {
                 }
                 Event::Request(Some(Request::Write(records, reply))) => {
                     if self.health.is_ok() {
-                        self.health = self.write(&directory, records).await;
+                        self.health = self.write(&directory, records, &reply).await;
                     }
                     _ = reply.send(self.health.clone());
                     has_written = timer.is_some();
@@ -104,11 +142,13 @@ impl Journal {
                 Event::Timer if has_written => {
                     (timer, has_written) = (Some(sleep(self.options.idle_delay)), false);
                 }
-                Event::Timer => {
-                    timer = None;
-                    self.rest(&directory).await;
+                Event::Timer => self.rest(&directory).await,
+                Event::Review => self.spares.replenish(&mut self.wal, &directory),
+                Event::Snapshot(outcome) => {
+                    self.spares.note_snapshot(&mut self.wal, &directory, outcome);
                 }
             }
+            self.publish_room(&directory);
         }
         if let Some(head) = self.head.take() {
             head.close().await;
@@ -119,6 +159,7 @@ impl Journal {
         &mut self,
         directory: &Arc<Directory>,
         records: Vec<(GroupId, Record)>,
+        reply: &Reply<()>,
     ) -> Result<(), StorageError> {
         let segment_bytes = self.wal.segment_bytes();
         if !self.contents.fits(&records, segment_bytes) {
@@ -136,12 +177,26 @@ impl Journal {
         let bytes = self.wal.staged_bytes() as u64;
         let mut budget = (2 * bytes).max(COPY_BYTES_MIN.min(segment_bytes / 8));
         for _ in 0..=2 * bytes / segment_bytes {
-            self.contents.stage_copies(&mut self.wal, &mut budget);
-            self.flush(directory).await?;
+            if !self.spares.reserve.is_low(&self.wal) {
+                self.contents.stage_copies(&mut self.wal, &mut budget);
+            }
+            self.flush(directory, reply).await?;
             self.contents.settle(&mut self.wal);
         }
-        self.flush(directory).await?;
+        self.flush(directory, reply).await?;
         self.mark_end()
+    }
+
+    fn publish_room(&self, directory: &Directory) {
+        let (is_full, directory) =
+            (self.spares.reserve.is_reached(&self.wal), directory.path().display());
+        match (self.is_full.replace(is_full), is_full) {
+            (false, true) => {
+                tracing::warn!(%directory, "the disk is full: the log has only its reserve");
+            }
+            (true, false) => tracing::info!(%directory, "the log has room again"),
+            _ => {}
+        }
     }
 
     /// Has the end mark follow the log. Does not wait.
@@ -149,10 +204,15 @@ impl Journal {
         self.end_mark.as_mut().map_or(Ok(()), |mark| mark.raise(self.wal.durable_end()))
     }
 
-    /// Makes what is staged durable, one batch after the other.
-    async fn flush(&mut self, directory: &Arc<Directory>) -> Result<(), StorageError> {
+    /// Makes what is staged durable, one batch after the other. Waits for room as long as somebody waits for `reply`.
+    async fn flush(
+        &mut self,
+        directory: &Arc<Directory>,
+        reply: &Reply<()>,
+    ) -> Result<(), StorageError> {
         while self.wal.has_staged() {
             self.spares.replenish(&mut self.wal, directory);
+            self.publish_room(directory);
             let mut writes = Vec::new();
             self.wal.seal(&mut writes);
             if self.has_retirements {
@@ -160,6 +220,15 @@ impl Journal {
             }
             if writes.is_empty() {
                 self.spares.demand(&mut self.wal, directory).await?;
+                if !self.wal.has_spare() {
+                    if reply.is_canceled() {
+                        return Err(failed("write the log in", directory.path())(
+                            io::ErrorKind::StorageFull.into(),
+                        ));
+                    }
+                    self.publish_room(directory);
+                    sleep(REVIEW_INTERVAL).await;
+                }
             }
             self.perform(directory, writes).await?;
         }
@@ -177,6 +246,7 @@ impl Journal {
             self.wal.written(write);
             if offset == 0 {
                 self.spares.note_segment(&mut self.wal, directory);
+                self.spares.replenish(&mut self.wal, directory);
             }
         }
         Ok(())
@@ -230,15 +300,7 @@ impl Journal {
     }
 }
 
-async fn next_event(
-    requests: &mut mpsc::UnboundedReceiver<Request>,
-    timer: Option<&mut Sleep>,
-) -> Event {
-    let request = async { Event::Request(requests.next().await) };
-    let Some(timer) = timer else { return request.await };
-    let rung = async {
-        timer.await;
-        Event::Timer
-    };
-    request.or(rung).await
+/// Whether a timer is set and over. It is then removed.
+fn has_rung(timer: &mut Option<Sleep>, context: &mut Context<'_>) -> bool {
+    timer.take_if(|sleep| sleep.poll(context).is_ready()).is_some()
 }

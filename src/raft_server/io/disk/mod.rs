@@ -29,8 +29,10 @@ mod spares;
 mod tests;
 mod worker;
 
+use std::cell::Cell;
 use std::fmt;
 use std::path::Path;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,6 +52,9 @@ use crate::parts::{Record, Storage, StorageError, StoredLog};
 /// All groups share one log, so a [`write`](Storage::write) is usually one durable operation, with direct I/O. The log
 /// takes 64 MiB at least, in files of 32 MiB. Entries stay in memory until they are trimmed.
 ///
+/// The storage [is full](Storage::is_full) while the log writes its last file and the disk has no room for another. That
+/// ends within a second or two after a trim has freed a file, or the disk has room again.
+///
 /// [Close](Storage::close) it before its executor ends. Dropping it loses nothing, but a write that the executor never
 /// finishes keeps the directory locked until the process exits.
 pub struct DiskStorage {
@@ -57,6 +62,8 @@ pub struct DiskStorage {
     directory: Arc<Directory>,
     journal: mpsc::UnboundedSender<Request>,
     snapshots: Snapshots,
+    /// The journal keeps this up to date.
+    is_full: Rc<Cell<bool>>,
 }
 
 /// What tests vary.
@@ -70,6 +77,8 @@ struct Options {
     lock_timeout: Duration,
     /// Whether to try direct I/O.
     is_direct: bool,
+    /// Called with the directory before a segment is made. It fails to imitate a full disk.
+    check_room: fn(&Path) -> std::io::Result<()>,
 }
 
 impl Default for Options {
@@ -79,6 +88,7 @@ impl Default for Options {
             idle_delay: Duration::from_millis(100),
             lock_timeout: Duration::from_secs(1),
             is_direct: true,
+            check_room: |_| Ok(()),
         }
     }
 }
@@ -89,7 +99,7 @@ impl DiskStorage {
     /// # Errors
     /// - [`StorageError::Unusable`] if the directory is in use, is another node's, or holds something else.
     /// - [`StorageError::Damaged`] if anything durable is damaged or missing. No file is changed then.
-    /// - [`StorageError::Io`] if the system refuses, as it does on a full disk.
+    /// - [`StorageError::Io`] if the system refuses, as it does for a new directory on a full disk.
     ///
     /// # Panics
     /// Outside a glommio executor or [`IoBackend::run`](crate::IoBackend::run).
@@ -102,10 +112,12 @@ impl DiskStorage {
         let files = worker::Worker::start("raft-snapshots", ())?;
         let found = recovery::recover(&files, path, node, options).await?;
         let directory = Arc::clone(&found.directory);
-        let snapshots = Snapshots::new(&directory, files, found.marker.identity());
-        let (journal, requests) = mpsc::unbounded();
-        spawn(Journal::open(found, options).await?.serve(requests)).detach();
-        Ok(Self { directory, journal, snapshots })
+        let ((journal, requests), (reporter, outcomes)) = (mpsc::unbounded(), mpsc::unbounded());
+        let snapshots = Snapshots::new(&directory, files, found.marker.identity(), reporter);
+        let is_full = Rc::default();
+        spawn(Journal::open(found, options, Rc::clone(&is_full)).await?.serve(requests, outcomes))
+            .detach();
+        Ok(Self { directory, journal, snapshots, is_full })
     }
 
     async fn ask<T>(&self, request: impl FnOnce(Reply<T>) -> Request) -> Result<T, StorageError> {
@@ -126,6 +138,10 @@ impl Storage for DiskStorage {
 
     async fn write(&self, records: Vec<(GroupId, Record)>) -> Result<(), StorageError> {
         self.ask(|reply| Request::Write(records, reply)).await
+    }
+
+    fn is_full(&self) -> bool {
+        self.is_full.get()
     }
 
     async fn create_snapshot(&self, group: GroupId) -> Result<Self::Writer, StorageError> {

@@ -11,7 +11,7 @@ use sunstar_wal::{BLOCK, BatchNumber, EndMark, LogError, Recovered, Recovery, Se
 
 use super::Options;
 use super::contents::Contents;
-use super::directory::{Directory, Listing, damaged, failed, unusable};
+use super::directory::{Directory, Listing, damaged, failed, lacks_room, unusable};
 use super::end_mark::{self, EndMarkFile};
 use super::marker::Marker;
 use super::worker::Worker;
@@ -206,7 +206,11 @@ fn tidy(
     directory.sync()?;
     if marker.segments.len() < listing.segments.len() {
         marker.segments.extend(listing.segments);
-        marker.store(directory)?;
+        match marker.store(directory) {
+            // Each start reads the segments that are not listed, and the marker's next write lists them.
+            Err(error) if lacks_room(&error) => tracing::warn!("a segment stays unlisted: {error}"),
+            stored => stored?,
+        }
     }
     Ok(marker)
 }

@@ -7,14 +7,16 @@ use std::fmt;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
+use futures_channel::mpsc::UnboundedSender;
 use rustix::fs::{Advice, fadvise};
 use sunstar_base::GroupId;
 use sunstar_wal::{BLOCK, Identity, SnapshotError, SnapshotHeader};
 
-use super::directory::{Directory, damaged, failed};
+use super::directory::{Directory, damaged, failed, lacks_room};
 use super::worker::Worker;
 use crate::parts::{CHUNK_BYTES_MAX, SnapshotReader, SnapshotWriter, StorageError};
 
@@ -23,7 +25,16 @@ const SYNC_BYTES: u64 = 2 << 20;
 /// The bytes read at a time.
 const READ_BYTES: usize = 512 << 10;
 
+/// How the writing of a snapshot has ended, as far as that concerns the log's use of the disk.
+#[derive(Clone, Copy)]
+pub(super) enum Outcome {
+    Committed,
+    /// The disk had no room for this many bytes.
+    NoRoom(u64),
+}
+
 pub(super) struct Snapshots {
+    outcomes: UnboundedSender<Outcome>,
     directory: Weak<Directory>,
     worker: Worker<()>,
     identity: Identity,
@@ -32,8 +43,19 @@ pub(super) struct Snapshots {
 }
 
 impl Snapshots {
-    pub(super) fn new(directory: &Arc<Directory>, worker: Worker<()>, identity: Identity) -> Self {
-        Self { directory: Arc::downgrade(directory), worker, identity, serial: Cell::new(0) }
+    pub(super) fn new(
+        directory: &Arc<Directory>,
+        worker: Worker<()>,
+        identity: Identity,
+        outcomes: UnboundedSender<Outcome>,
+    ) -> Self {
+        Self {
+            outcomes,
+            directory: Arc::downgrade(directory),
+            worker,
+            identity,
+            serial: Cell::new(0),
+        }
     }
 
     pub(super) async fn create(&self, group: GroupId) -> Result<DiskSnapshotWriter, StorageError> {
@@ -50,13 +72,14 @@ impl Snapshots {
             file: None,
             encoder,
             length: header.len() as u64,
+            outcomes: AssertUnwindSafe(self.outcomes.clone()),
         };
         let created = self.worker.run(move |()| {
             let _lock = directory;
             let file = File::create(&path).map_err(failed("create", &path))?;
             file.write_all_at(&header, 0).map_err(failed("write", &path)).map(|()| file)
         });
-        writer.file = Some(created.await?);
+        writer.file = Some(created.await.inspect_err(|error| writer.report(error))?);
         Ok(writer)
     }
 
@@ -112,9 +135,18 @@ pub struct DiskSnapshotWriter {
     file: Option<File>,
     encoder: sunstar_wal::SnapshotWriter,
     length: u64,
+    /// A panic cannot leave the channel half changed.
+    outcomes: AssertUnwindSafe<UnboundedSender<Outcome>>,
 }
 
 impl DiskSnapshotWriter {
+    /// Asks the log for room, if that is what this snapshot lacks.
+    fn report(&self, error: &StorageError) {
+        if lacks_room(error) {
+            _ = self.outcomes.unbounded_send(Outcome::NoRoom(self.length));
+        }
+    }
+
     fn take_file(&mut self) -> Result<File, StorageError> {
         let error = || io::Error::other("an earlier write did not complete");
         self.file.take().ok_or_else(|| failed("write", &self.path)(error()))
@@ -127,14 +159,22 @@ impl SnapshotWriter for DiskSnapshotWriter {
         let (file, part, offset) = (self.take_file()?, self.encoder.chunk(chunk), self.length);
         self.length += part.len() as u64;
         let needs_sync = offset / SYNC_BYTES < self.length / SYNC_BYTES;
+        let path = self.path.clone();
+        let directory = Weak::clone(&self.directory);
         let written = self.worker.run(move |()| {
-            file.write_all_at(&part, offset)?;
-            if needs_sync {
-                sync(&file)?;
+            let written = file
+                .write_all_at(&part, offset)
+                .and_then(|()| if needs_sync { sync(&file) } else { Ok(()) });
+            // The log needs a block for its marker before it can give segments back, so the file goes at once.
+            if written.is_err()
+                && let Some(_lock) = directory.upgrade()
+            {
+                _ = fs::remove_file(path);
             }
-            Ok(file)
+            written.map(|()| file)
         });
-        self.file = Some(written.await.map_err(failed("write", &self.path))?);
+        let written = written.await.map_err(failed("write", &self.path));
+        self.file = Some(written.inspect_err(|error| self.report(error))?);
         Ok(())
     }
 
@@ -147,7 +187,9 @@ impl SnapshotWriter for DiskSnapshotWriter {
             written.map_err(failed("write", &path))?;
             directory.rename(&path, &directory.snapshot(group))
         });
-        committed.await
+        committed.await.inspect_err(|error| self.report(error))?;
+        _ = self.outcomes.unbounded_send(Outcome::Committed);
+        Ok(())
     }
 }
 

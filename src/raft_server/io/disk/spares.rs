@@ -3,6 +3,8 @@
 //! A durable write is cheapest into blocks that were written before, so a new segment is filled with zeros. The log's
 //! own writes would wait behind those, so they are written in small slices with rests between. If the log needs the file
 //! sooner, it gets it with the rest allocated only.
+//!
+//! `sunstar_wal::Reserve` decides what happens when the disk has no room.
 
 use std::fs::{self, File};
 use std::io;
@@ -15,12 +17,15 @@ use std::time::Duration;
 use futures_channel::oneshot;
 use rustix::fs::{FallocateFlags, OFlags, fallocate, fcntl_setfl};
 use rustix::io::Errno;
-use sunstar_wal::{BLOCK, BatchNumber, Log, SegmentId};
+use sunstar_wal::{BLOCK, BatchNumber, Log, Reserve, SegmentId};
 
-use super::directory::{Directory, failed, temporary};
+use super::Options;
+use super::directory::{Directory, failed, lacks_room, temporary};
 use super::marker::Marker;
+use super::snapshot::Outcome;
 use super::worker::Worker;
-use crate::parts::StorageError;
+use crate::io::clock::SystemClock;
+use crate::parts::{Clock, StorageError};
 
 /// The bytes zeroed at a time.
 const SLICE_BYTES: usize = 128 << 10;
@@ -33,8 +38,12 @@ pub(super) struct Spares {
     /// Only this thread changes the marker.
     worker: Worker<Marker>,
     making: Option<Making>,
-    /// The last file could not be made. The next is tried only when the log begins a segment or has to wait.
-    has_failed: bool,
+    /// The removals in flight. Each returns the segments that had to stay.
+    removals: Vec<oneshot::Receiver<Vec<SegmentId>>>,
+    pub reserve: Reserve,
+    options: Options,
+    /// The last file could not be made, and a warning has said so.
+    has_warned: bool,
     /// The segments that the log is to begin before the present period ends. A period is one round through all files.
     period_left: u64,
     /// The fewest spares that there were in this period: the log did not need these.
@@ -50,9 +59,18 @@ struct Making {
 }
 
 impl Spares {
-    pub(super) fn start(marker: Marker) -> Result<Self, StorageError> {
+    pub(super) fn start(marker: Marker, options: Options) -> Result<Self, StorageError> {
         let worker = Worker::start("raft-segments", marker)?;
-        Ok(Self { worker, making: None, has_failed: false, period_left: 0, unused: 0 })
+        Ok(Self {
+            worker,
+            making: None,
+            removals: Vec::new(),
+            reserve: Reserve::default(),
+            options,
+            has_warned: false,
+            period_left: 0,
+            unused: 0,
+        })
     }
 
     /// Makes a new log's first segment, at the disk's full speed.
@@ -69,29 +87,59 @@ impl Spares {
     pub(super) fn replenish(&mut self, wal: &mut Log, directory: &Arc<Directory>) {
         if let Some(making) = &mut self.making
             && let Some(result) = making.done.try_recv().expect("no job panics")
-            && let Err(error) = self.finish(wal, result)
         {
-            tracing::warn!("the host will stop if its log needs another segment: {error}");
+            // The log does not need the file yet, and asks for it again.
+            _ = self.finish(wal, result);
         }
-        if !self.has_failed {
-            self.order(wal, directory, REST);
+        self.removals.retain_mut(|removal| {
+            let Some(kept) = removal.try_recv().expect("no job panics") else { return true };
+            for segment in kept {
+                wal.keep_spare(segment);
+            }
+            false
+        });
+        self.order(wal, directory, REST);
+        if let Some(making) = self.making.as_ref().filter(|_| self.reserve.is_reached(wal)) {
+            _ = making.hurry.send(());
         }
     }
 
-    /// Waits for a file, without which the log cannot go on.
+    /// Whether [`Self::replenish`] will have work even if nothing is written.
+    pub(super) fn is_busy(&self) -> bool {
+        self.making.is_some() || !self.removals.is_empty() || self.reserve.retry_at().is_some()
+    }
+
+    /// Waits for a file, without which the log cannot go on. Makes none on a full disk, or before a retry is due.
     pub(super) async fn demand(
         &mut self,
         wal: &mut Log,
         directory: &Arc<Directory>,
     ) -> Result<(), StorageError> {
         self.order(wal, directory, REST);
-        _ = self.making.as_ref().expect("a log without a spare wants one").hurry.send(());
-        self.receive(wal).await
+        let Some(making) = &self.making else { return Ok(()) };
+        _ = making.hurry.send(());
+        self.receive(wal)
+            .await
+            .or_else(|error| if lacks_room(&error) { Ok(()) } else { Err(error) })
+    }
+
+    /// Gives spares back for a snapshot that has found no room, until one is committed.
+    pub(super) fn note_snapshot(
+        &mut self,
+        wal: &mut Log,
+        directory: &Arc<Directory>,
+        outcome: Outcome,
+    ) {
+        let mut segments = Vec::new();
+        match outcome {
+            Outcome::Committed => self.reserve.snapshot_made(),
+            Outcome::NoRoom(bytes) => self.reserve.give_way(wal, bytes, &mut segments),
+        }
+        self.remove(directory, segments);
     }
 
     /// The log has begun a segment. At the end of a period, gives back the spares that were not needed in it.
     pub(super) fn note_segment(&mut self, wal: &mut Log, directory: &Arc<Directory>) {
-        self.has_failed = false;
         self.unused = self.unused.min(count(wal));
         if self.period_left == 0 {
             self.give_back(wal, directory, self.unused);
@@ -127,12 +175,16 @@ impl Spares {
 
     fn order(&mut self, wal: &mut Log, directory: &Arc<Directory>, rest: Duration) {
         let mut wanted = Vec::new();
-        wal.segments_wanted(&mut wanted);
+        self.reserve.segments_wanted(wal, SystemClock.now(), &mut wanted);
         let Some(segment) = wanted.pop() else { return };
         assert!(wanted.is_empty() && self.making.is_none(), "one file is made at a time");
         let ((hurry, hurried), directory) = (mpsc::channel(), Arc::clone(directory));
         let pace = Pace { rest, hurried };
-        let done = self.worker.post(move |marker| create(&directory, marker, segment, &pace));
+        let check_room = self.options.check_room;
+        let done = self.worker.post(move |marker| {
+            check_room(directory.path()).map_err(failed("create", &directory.segment(segment)))?;
+            create(&directory, marker, segment, &pace)
+        });
         self.making = Some(Making { segment, hurry, done });
     }
 
@@ -148,27 +200,30 @@ impl Spares {
         result: Result<(), StorageError>,
     ) -> Result<(), StorageError> {
         let Making { segment, .. } = self.making.take().expect("a file was ordered");
-        self.has_failed = result.is_err();
-        if self.has_failed {
-            wal.segment_failed(segment);
+        if let Err(error) = &result {
+            self.reserve.segment_failed(wal, segment, SystemClock.now());
+            if !self.has_warned {
+                tracing::warn!("the log cannot grow: {error}");
+            }
         } else {
-            wal.segment_ready(segment);
+            self.reserve.segment_ready(wal, segment);
         }
+        self.has_warned = result.is_err();
         result
     }
 
     /// Removes all but [`SPARES_KEPT`] of `unused` spares.
-    fn give_back(&self, wal: &mut Log, directory: &Arc<Directory>, unused: u64) {
+    fn give_back(&mut self, wal: &mut Log, directory: &Arc<Directory>, unused: u64) {
         let segments: Vec<_> = (SPARES_KEPT..unused).map_while(|_| wal.give_back_spare()).collect();
+        self.remove(directory, segments);
+    }
+
+    fn remove(&mut self, directory: &Arc<Directory>, segments: Vec<SegmentId>) {
         if segments.is_empty() {
             return;
         }
         let directory = Arc::clone(directory);
-        drop(self.worker.post(move |marker| {
-            if let Err(error) = remove(&directory, marker, &segments) {
-                tracing::warn!("spare segments stay until the next start: {error}");
-            }
-        }));
+        self.removals.push(self.worker.post(move |marker| remove(&directory, marker, segments)));
     }
 }
 
@@ -189,6 +244,10 @@ fn create(
     segment: SegmentId,
     pace: &Pace,
 ) -> Result<(), StorageError> {
+    if marker.segments.contains(&segment) {
+        // The last attempt made the file, and then found no room for the marker.
+        return marker.store(directory);
+    }
     let path = directory.segment(segment);
     let temporary = temporary(&path);
     if let Err(error) = fill(&temporary, marker.log_config().segment_bytes, pace) {
@@ -200,14 +259,19 @@ fn create(
     marker.store(directory)
 }
 
-fn remove(
-    directory: &Directory,
-    marker: &mut Marker,
-    segments: &[SegmentId],
-) -> Result<(), StorageError> {
+/// Removes spare segments, or returns them if the disk has no room for a marker without them.
+fn remove(directory: &Directory, marker: &mut Marker, segments: Vec<SegmentId>) -> Vec<SegmentId> {
     marker.segments.retain(|segment| !segments.contains(segment));
-    marker.store(directory)?;
-    segments.iter().try_for_each(|&segment| directory.remove(&directory.segment(segment)))
+    let stored = marker.store(directory);
+    if stored.as_ref().is_err_and(lacks_room) {
+        marker.segments.extend(&segments);
+        return segments;
+    }
+    let remove = |&segment| directory.remove(&directory.segment(segment));
+    if let Err(error) = stored.and_then(|()| segments.iter().try_for_each(remove)) {
+        tracing::warn!("spare segments stay until the next start: {error}");
+    }
+    Vec::new()
 }
 
 fn fill(path: &Path, length: u64, pace: &Pace) -> io::Result<()> {

@@ -23,9 +23,6 @@ use crate::planted::{PlantedBug, is_planted};
 /// be durable from the log alone, and damage cannot pass for a torn tail.
 const IDLE_SEAL_AFTER: Micros = Micros::from_millis(500);
 
-/// How often a segment is asked for again after the disk was full.
-const SEGMENT_RETRY_AFTER: Micros = Micros::from_secs(1);
-
 /// How long after a follower's entries more are expected. It is also the longest that a slow
 /// follower delays a commit.
 const FOLLOWING_FOR: Micros = Micros::from_millis(1);
@@ -71,14 +68,7 @@ pub(crate) struct Persistence {
     following_until: Time,
     /// When the window is to be sealed, if it is open.
     seal_at: Option<Time>,
-    /// The disk had no room for a spare segment, so the rest of the present one is the reserve.
-    /// Ends when a spare is ready, or none is wanted any more.
-    full: bool,
-    /// When to ask for a segment again, after one could not be made.
-    retry_at: Option<Time>,
-    /// A snapshot found no room. Until one succeeds, spare segments are removed, and none is asked
-    /// for while one is left.
-    gives_way: bool,
+    reserve: wal::Reserve,
     /// Segments to remove.
     removals: Vec<wal::SegmentId>,
     /// Whether the next turn is to write a batch that says which segments were given up.
@@ -107,9 +97,7 @@ impl Persistence {
             own_bytes: 0,
             following_until: Time(0),
             seal_at: None,
-            full: false,
-            retry_at: None,
-            gives_way: false,
+            reserve: wal::Reserve::default(),
             removals: Vec::new(),
             announces_releases: false,
             scratch: Vec::new(),
@@ -136,14 +124,13 @@ impl Persistence {
 
     /// Whether the disk is full: the log has its reserve left and cannot grow.
     pub(crate) fn is_full(&self) -> bool {
-        self.full
+        self.reserve.is_full()
     }
 
     /// Whether the disk is full and half of the reserve is used. The rest is kept for what no group
     /// can do without: terms and votes.
     pub(crate) fn is_reserve_low(&self) -> bool {
-        let free = self.log.free_bytes().saturating_sub(self.log.staged_bytes() as u64);
-        self.full && free < self.log.segment_bytes() / 2
+        self.reserve.is_low(&self.log)
     }
 
     /// Stages the records that a Raft step wants durable, and the actions that wait for them.
@@ -223,31 +210,22 @@ impl Persistence {
     }
 
     pub(crate) fn segment_failed(&mut self, segment: wal::SegmentId, now: Time) {
-        self.log.segment_failed(segment);
-        // One spare is enough to go on with; more are only asked for early.
-        self.full = !self.log.has_spare();
-        self.retry_at = Some(now + SEGMENT_RETRY_AFTER);
+        self.reserve.segment_failed(&mut self.log, segment, now);
     }
 
     pub(crate) fn segment_ready(&mut self, segment: wal::SegmentId) {
-        self.log.segment_ready(segment);
-        self.full = false;
-        self.retry_at = None;
+        self.reserve.segment_ready(&mut self.log, segment);
     }
 
     /// Removes spare segments to make room for a snapshot of about `bytes`, which has failed and
     /// will be tried again.
     pub(crate) fn give_way(&mut self, bytes: u64) {
-        self.gives_way = true;
-        let segments = bytes / self.log.segment_bytes() + 1;
-        for _ in 0..segments {
-            self.removals.extend(self.log.give_back_spare());
-        }
+        self.reserve.give_way(&mut self.log, bytes, &mut self.removals);
     }
 
     /// Notes that a snapshot is durable, so that the log may have its spares again.
     pub(crate) fn snapshot_made(&mut self) {
-        self.gives_way = false;
+        self.reserve.snapshot_made();
         self.removals.extend(self.log.give_back_untouched());
     }
 
@@ -263,7 +241,7 @@ impl Persistence {
         if self.announces_releases || !self.removals.is_empty() {
             return Some(Time(0));
         }
-        self.seal_at.into_iter().chain(self.retry_at).chain(self.write_due()).min()
+        self.seal_at.into_iter().chain(self.reserve.retry_at()).chain(self.write_due()).min()
     }
 
     /// When the leaders' own copies are written, if no follower's entries have joined them by then.
@@ -321,17 +299,7 @@ impl Persistence {
     }
 
     fn want_segments(&mut self, now: Time, effects: &mut Effects) {
-        // With no spare left, the core must learn at once whether another can be made.
-        let is_urgent = !self.full && !self.log.has_spare();
-        let held_back = self.gives_way && self.log.has_spare();
-        if !is_urgent && (held_back || self.retry_at.is_some_and(|at| now < at)) {
-            return;
-        }
-        self.log.segments_wanted(&mut self.wanted);
-        if self.retry_at.take().is_some() {
-            // Segments that were given up may have made a new one needless.
-            self.full &= !self.wanted.is_empty() && !self.log.has_spare();
-        }
+        self.reserve.segments_wanted(&mut self.log, now, &mut self.wanted);
         effects
             .prepare_segments
             .extend(self.wanted.drain(..).map(|segment| PrepareSegment { segment }));
@@ -341,12 +309,13 @@ impl Persistence {
     fn watch_segments(&mut self, now: Time, effects: &mut Effects) {
         // While the disk is full, clients' writes are refused until the next segment exists. The
         // log itself does not wait, because it has its reserve.
-        let awaited = if self.full { self.log.asked_segment() } else { self.log.awaited_segment() };
+        let awaited =
+            if self.is_full() { self.log.asked_segment() } else { self.log.awaited_segment() };
         if awaited.is_some() && awaited != self.hurried {
             self.hurried = awaited;
             effects.hurried_segment = awaited;
         }
-        if self.full {
+        if self.is_full() {
             self.waits.forget();
             return;
         }

@@ -2,6 +2,7 @@
 
 mod damage;
 mod directory;
+mod full;
 mod log;
 mod model;
 mod snapshots;
@@ -23,8 +24,13 @@ const GROUP: GroupId = GroupId(7);
 const RESET: Record = Record::Reset { index: Index::ZERO, term: Term::ZERO };
 const NEVER: Duration = Duration::from_hours(1);
 /// No closing batch before `close`, and no haste with the lock of a dropped storage.
-const SMALL: Options =
-    Options { segment_bytes: 64 << 10, idle_delay: NEVER, lock_timeout: NEVER, is_direct: true };
+const SMALL: Options = Options {
+    segment_bytes: 64 << 10,
+    idle_delay: NEVER,
+    lock_timeout: NEVER,
+    is_direct: true,
+    check_room: |_| Ok(()),
+};
 
 /// The files of a directory, by name.
 type Image = BTreeMap<String, Vec<u8>>;
