@@ -81,6 +81,8 @@ impl Connection {
         let mut backlog = self.backlog.borrow_mut();
         while !backlog.is_empty() {
             let count = ready!(backlog.offer(|slices| socket.poll_write(context, slices)))?;
+            // On a slow link, one frame can take longer than a connection may be idle.
+            self.idle.set(0);
             backlog.advance(count);
         }
         if self.has_said_goodbye.get() && self.has_heard_goodbye.get() {

@@ -6,6 +6,7 @@
 //! # Deliberately absent
 //! Encryption and authentication, and retries: the protocol repeats what matters.
 
+mod address;
 mod connection;
 mod faults;
 mod links;
@@ -87,6 +88,10 @@ impl Transport for TcpTransport {
 
     fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<Arrival> {
         self.links.inbox.borrow_mut().poll_pop(context)
+    }
+
+    fn check_address(address: &Address) -> Result<(), String> {
+        address::check(address.as_str())
     }
 
     async fn close(mut self) {

@@ -276,6 +276,22 @@ fn an_idle_connection_ends_silently_and_loses_no_frame_that_crosses_the_goodbye(
 }
 
 #[test]
+fn a_connection_is_not_idle_while_a_slow_link_takes_its_backlog() {
+    run(async {
+        let (mut a, mut b) = (End::new().await, End::new().await);
+        exchange(&mut a, &mut b).await;
+        let connection = a.transport.links.connections.borrow()[0].clone();
+        for _ in 0..3 {
+            connection.backlog.borrow_mut().push(Packet::frame(b"queued long ago".to_vec()));
+            a.sweep(IDLE_SWEEPS / 2 + 1);
+            assert!(!connection.has_said_goodbye.get());
+            connection.wake_writer();
+            b.expect(b"queued long ago").await;
+        }
+    });
+}
+
+#[test]
 fn a_full_queue_drops_only_the_frames_beyond_it_and_says_so() {
     run(async {
         let (mut a, mut b) = (End::new().await, End::new().await);

@@ -1,0 +1,95 @@
+//! The form of an address that TCP can dial.
+
+use std::net::{IpAddr, SocketAddr};
+
+/// The longest name in the DNS, and the longest part of one. Source: RFC 1035, section 2.3.4.
+const NAME_BYTES_MAX: usize = 253;
+const LABEL_BYTES_MAX: usize = 63;
+
+/// Checks that `address` is `host:port`, without resolving it. The error says what is wrong, and what is right.
+pub(super) fn check(address: &str) -> Result<(), String> {
+    check_parts(address).map_err(|flaw| {
+        format!("{flaw}: it must be a host and a port, such as db1:7000, 10.0.0.1:7000 or [fd00::1]:7000")
+    })
+}
+
+fn check_parts(address: &str) -> Result<(), &'static str> {
+    if address.contains(char::is_whitespace) {
+        return Err("it has white space");
+    }
+    if address.contains('/') {
+        return Err("it has a scheme or a path");
+    }
+    let (host, port) =
+        address.rsplit_once(':').filter(|_| !address.ends_with(']')).ok_or("it has no port")?;
+    if !is_number(port) || !matches!(port.parse::<u16>(), Ok(1..)) {
+        return Err("its port is not a number from 1 to 65535");
+    }
+    match address.parse::<SocketAddr>() {
+        Ok(address) => check_ip(address.ip().to_canonical()),
+        Err(_) if host.contains([':', '[', ']']) => Err("its host is no IPv6 address in brackets"),
+        Err(_) => check_name(host.strip_suffix('.').unwrap_or(host)),
+    }
+}
+
+/// Lets `0.0.0.0` pass: Linux dials it as this machine, so a group on one machine works with it.
+fn check_ip(ip: IpAddr) -> Result<(), &'static str> {
+    if ip.is_multicast() || matches!(ip, IpAddr::V4(ip) if ip.is_broadcast()) {
+        return Err("its IP address is not that of one machine");
+    }
+    Ok(())
+}
+
+fn check_name(name: &str) -> Result<(), &'static str> {
+    // Names of containers have underscores.
+    let is_label = |label: &str| {
+        (1..=LABEL_BYTES_MAX).contains(&label.len())
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+    };
+    if name.len() > NAME_BYTES_MAX || !name.split('.').all(is_label) {
+        return Err("its host is no valid name");
+    }
+    // The resolver would take `10.0.1` for 10.0.0.1. A container's ID may have only digits.
+    if name.contains('.') && name.split('.').all(is_number) {
+        return Err("its host is no valid IPv4 address");
+    }
+    Ok(())
+}
+
+fn is_number(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::io::TcpTransport;
+    use crate::parts::Transport;
+
+    #[test]
+    fn names_and_ip_addresses_with_a_port_pass() {
+        let all =
+            "db1:1 DB-1.example.:65535 app_db_1:7 123456789012:7 10.0.0.1:7 [::1]:7 [fe80::1%2]:7";
+        for address in all.split(' ') {
+            assert_eq!(TcpTransport::check_address(&address.into()), Ok(()), "{address}");
+        }
+    }
+
+    #[test]
+    fn each_refusal_names_the_flaw() {
+        for (flaw, addresses) in [
+            ("no port", "|db1|7000|[::1]"),
+            ("1 to 65535", "db1:|db1:0|db1:65536|db1:+7|db1:http|db1:7,"),
+            ("white space", " db1:7|db1:7\n|db 1:7"),
+            ("scheme", "tcp://db1:7|db1:7/"),
+            ("brackets", "::1|::1:7|[db1]:7|db1:7:7|[::1:7"),
+            ("valid name", ":7|a..b:7|me@db1:7|1=db1:7|*:7"),
+            ("IPv4", "10.0.0.256:7|10.0.1:7|010.0.0.1:7"),
+            ("one machine", "224.0.0.1:7|255.255.255.255:7|[ff02::1]:7"),
+        ] {
+            for address in addresses.split('|') {
+                let error = TcpTransport::check_address(&address.into()).unwrap_err();
+                assert!(error.contains(flaw), "{address:?}: {error}");
+            }
+        }
+    }
+}
