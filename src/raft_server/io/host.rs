@@ -8,6 +8,8 @@ use rustix::thread::{CpuSet, sched_setaffinity};
 
 use super::clock::{SystemClock, paced};
 use super::runtime::{IoBackend, spawn};
+#[cfg(feature = "tls")]
+use super::tls::TlsConfig;
 use super::{DiskStorage, TcpTransport, refusal};
 use crate::api::config::HostConfig;
 use crate::api::error::{ConfigError, Error};
@@ -27,12 +29,22 @@ pub struct IoConfig {
     pub cpu: Option<usize>,
     /// What the thread of [`HostHandle::spawn`] runs on. [`Host::open`] uses the caller's executor.
     pub backend: IoBackend,
+    /// Mutual TLS with the other hosts, which must all have it too. It needs the feature `tls`.
+    #[cfg(feature = "tls")]
+    pub tls: Option<TlsConfig>,
 }
 
 impl IoConfig {
     /// Keeps the data in `directory`, listens on the host's address, and runs on any CPU.
     pub fn new(directory: impl Into<PathBuf>) -> Self {
-        Self { directory: directory.into(), listen: None, cpu: None, backend: IoBackend::Auto }
+        Self {
+            directory: directory.into(),
+            listen: None,
+            cpu: None,
+            backend: IoBackend::Auto,
+            #[cfg(feature = "tls")]
+            tls: None,
+        }
     }
 }
 
@@ -123,8 +135,7 @@ async fn assemble(
     if io.directory.as_os_str().is_empty() {
         return Err(ConfigError::Setting { setting: "directory", rule: "a path, not empty" }.into());
     }
-    let listen = io.listen.as_deref().unwrap_or(config.address.as_str());
-    let transport = TcpTransport::bind(listen, &config.address).await?;
+    let transport = bind(&config, &io).await?;
     let storage = match DiskStorage::open(&io.directory, config.node).await {
         Ok(storage) => storage,
         Err(error) => {
@@ -135,6 +146,15 @@ async fn assemble(
     let detector = TimeoutDetector::new(config.election_timeout);
     let (host, work) = Host::new(config, Parts::new(storage, transport, detector, SystemClock))?;
     Ok((host, paced(work)))
+}
+
+async fn bind(config: &HostConfig, io: &IoConfig) -> Result<TcpTransport, Error> {
+    let listen = io.listen.as_deref().unwrap_or(config.address.as_str());
+    #[cfg(feature = "tls")]
+    if let Some(tls) = &io.tls {
+        return TcpTransport::bind_tls(listen, &config.address, tls).await;
+    }
+    TcpTransport::bind(listen, &config.address).await
 }
 
 fn pin_to(cpu: usize) -> Result<(), Error> {

@@ -8,11 +8,15 @@ mod tcp;
 #[cfg(test)]
 mod tests;
 mod timers;
+#[cfg(feature = "tls")]
+mod tls;
 mod watchdog;
 
 pub use clock::SystemClock;
 pub use disk::{DiskSnapshotReader, DiskSnapshotWriter, DiskStorage};
 pub use tcp::TcpTransport;
+#[cfg(feature = "tls")]
+pub use tls::TlsConfig;
 
 use crate::api::error::{Error, Reason};
 

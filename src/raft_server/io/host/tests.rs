@@ -151,6 +151,31 @@ fn hosts_on_both_back_ends_form_a_group_and_change_places() {
     }
 }
 
+#[test]
+fn hosts_with_tls_form_a_group_and_answer_a_plain_greeting_with_an_alert() {
+    use std::io::{Read, Write};
+    let sites = [1, 2].map(Site::new);
+    let authority = sunstar_test_authority::Authority::new(sites[0].parent.path(), "ca");
+    let own = authority.issue("own", &["127.0.0.1"]);
+    let tls = TlsConfig::from_pem_files(&own, &own, &authority.file).unwrap();
+    let servers =
+        [(&sites[0], IoBackend::Auto), (&sites[1], IoBackend::Epoll)].map(|(site, backend)| {
+            let io = IoConfig { backend, tls: Some(tls.clone()), ..site.io() };
+            let host = HostHandle::spawn(site.config(), io).unwrap();
+            host.start(group_of(&sites), Journal::default).wait().unwrap()
+        });
+    servers[0].submit("secret").wait().unwrap();
+    assert_eq!(contents(&servers[1]), b"secret");
+    let (mut plain, mut answer) =
+        (std::net::TcpStream::connect(sites[0].port.address).unwrap(), [0]);
+    plain.write_all(b"SUNSRAFT").unwrap();
+    plain.read_exact(&mut answer).unwrap();
+    assert_eq!(answer, [21]);
+    for server in &servers {
+        server.host().stop().wait().unwrap();
+    }
+}
+
 /// Stops a host once its end mark covers `command`. Leaves its files as a kill would have, but with zeros in the log
 /// from that command on.
 fn kill_and_zero_from(site: &Site, server: &Handle<Journal>, command: &[u8]) {

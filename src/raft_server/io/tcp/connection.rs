@@ -4,8 +4,8 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::io;
 use std::task::{Context, Poll, Waker, ready};
 
+use super::channel::Channel;
 use super::queues::Backlog;
-use super::socket::Socket;
 use super::wire::{Greeting, Packet};
 use crate::api::members::Address;
 use crate::io::runtime::{Task, spawn};
@@ -15,14 +15,17 @@ use crate::io::runtime::{Task, spawn};
 pub(super) struct Connection {
     /// The address that this host dialled, or `None` if the other end did.
     pub dialled: Option<Address>,
-    /// Empty while the dial is in flight.
-    pub socket: OnceCell<Socket>,
+    /// Empty while the dial or the TLS handshake is in flight.
+    pub channel: OnceCell<Channel>,
     /// Empty until the other end has greeted.
     pub peer: OnceCell<Greeting>,
     /// The sweeps since the socket was connected.
     pub age: Cell<u32>,
     /// The sweeps since something was sent or received.
     pub idle: Cell<u32>,
+    /// The sweeps since the certificates with which the connection began were replaced.
+    #[cfg(feature = "tls")]
+    pub outdated: Cell<Option<u32>>,
     /// Whether the goodbye is queued or sent. No route leads here from then on.
     pub has_said_goodbye: Cell<bool>,
     pub has_heard_goodbye: Cell<bool>,
@@ -52,12 +55,12 @@ impl Connection {
         }
     }
 
-    /// Takes the connected socket, and puts this host's greeting before the frames that have waited for it.
-    pub(super) fn attach(&self, socket: Socket, own: &Greeting) -> &Socket {
+    /// Takes the open channel, and puts this host's greeting before the frames that have waited for it.
+    pub(super) fn attach(&self, channel: Channel, own: &Greeting) -> &Channel {
         let mut backlog = self.backlog.borrow_mut();
         let frames = backlog.take();
         own.encode().into_iter().chain(frames).for_each(|packet| backlog.push(packet));
-        self.socket.get_or_init(|| socket)
+        self.channel.get_or_init(|| channel)
     }
 
     /// Writes a packet at once if nothing waits before it. Leaves the rest, and any error, to the writing task.
@@ -66,8 +69,8 @@ impl Connection {
         let mut backlog = self.backlog.borrow_mut();
         let is_first = backlog.is_empty();
         backlog.push(packet);
-        if let (true, Some(socket)) = (is_first, self.socket.get()) {
-            let count = backlog.offer(|slices| socket.write(slices)).unwrap_or(0);
+        if let (true, Some(channel)) = (is_first, self.channel.get()) {
+            let count = backlog.offer(|slices| channel.write(slices));
             backlog.advance(count);
             if !backlog.is_empty() {
                 self.wake_writer();
@@ -77,10 +80,10 @@ impl Connection {
 
     /// Writes the backlog whenever there is one. Completes once both ends have said goodbye.
     pub(super) fn poll_write(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let socket = self.socket.get().expect("the writing task begins after the dial");
+        let channel = self.channel.get().expect("the writing task begins after the dial");
         let mut backlog = self.backlog.borrow_mut();
         while !backlog.is_empty() {
-            let count = ready!(backlog.offer(|slices| socket.poll_write(context, slices)))?;
+            let count = ready!(backlog.offer(|slices| channel.poll_write(context, slices)))?;
             // On a slow link, one frame can take longer than a connection may be idle.
             self.idle.set(0);
             backlog.advance(count);
@@ -100,8 +103,8 @@ impl Connection {
 
     /// Ends the socket and the tasks. Returns whether the connection was open.
     pub(super) fn close(&self) -> bool {
-        if let Some(socket) = self.socket.get() {
-            socket.shut_down();
+        if let Some(channel) = self.channel.get() {
+            channel.socket.shut_down();
         }
         self.writer.take();
         self.tasks.take();

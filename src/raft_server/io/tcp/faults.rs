@@ -19,6 +19,8 @@ pub(super) enum Fault {
     Connect(io::Error),
     #[error("the connection broke: {0}")]
     Broken(io::Error),
+    #[error("the connection is refused: {0}")]
+    Refused(io::Error),
     #[error("the other end has closed the connection")]
     Closed,
     #[error("the other end has restarted")]
@@ -29,6 +31,17 @@ pub(super) enum Fault {
     Overflow,
     #[error(transparent)]
     Wire(#[from] WireError),
+}
+
+impl Fault {
+    /// Tells the refusal of a certificate, by either end, from other errors of a connection.
+    pub(super) fn of_io(error: io::Error) -> Self {
+        if error.kind() == io::ErrorKind::PermissionDenied {
+            Self::Refused(error)
+        } else {
+            Self::Broken(error)
+        }
+    }
 }
 
 /// Logs each kind of fault once for each peer. All strangers count as one peer.

@@ -10,6 +10,7 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::channel::Channel;
 use super::connection::Connection;
 use super::faults::{Fault, FaultLog};
 use super::queues::Inbox;
@@ -17,6 +18,8 @@ use super::socket::{Listener, Socket};
 use super::wire::{Decoder, Greeting, Item, Packet, WireError};
 use crate::api::members::Address;
 use crate::io::timers::sleep;
+#[cfg(feature = "tls")]
+use crate::io::tls::Certificates;
 use crate::parts::{Arrival, FRAME_BYTES_MAX};
 
 /// Timeouts count sweeps, so that no frame reads a clock, and a pause of this host is not held against its peers.
@@ -36,6 +39,9 @@ const BURST_BYTES: usize = 1 << 20;
 
 pub(super) struct Links {
     own: Greeting,
+    /// With certificates, every connection has TLS.
+    #[cfg(feature = "tls")]
+    pub certificates: Option<Certificates>,
     /// The open connections, oldest first.
     pub connections: RefCell<Vec<Rc<Connection>>>,
     /// The connection for each address: an open one that has not said goodbye. Aliases may share one.
@@ -50,7 +56,17 @@ pub(super) struct Links {
 impl Links {
     pub(super) fn new(own: Greeting) -> Self {
         let (connections, routes, inbox, log, sweeps, is_closing) = Default::default();
-        Self { own, connections, routes, inbox, log, sweeps, is_closing }
+        Self {
+            own,
+            #[cfg(feature = "tls")]
+            certificates: None,
+            connections,
+            routes,
+            inbox,
+            log,
+            sweeps,
+            is_closing,
+        }
     }
 
     pub(super) fn send(self: &Rc<Self>, to: &Address, frame: Vec<u8>) {
@@ -95,7 +111,9 @@ impl Links {
         if self.sweeps.get() == 0 {
             self.log.borrow_mut().forget();
         }
-        for connection in self.select(|it| it.socket.get().is_some()) {
+        #[cfg(feature = "tls")]
+        self.renew();
+        for connection in self.select(|it| it.channel.get().is_some()) {
             connection.age.update(|age| age.saturating_add(1));
             connection.idle.update(|idle| idle + 1);
             if connection.peer.get().is_none() && connection.age.get() > GREETING_SWEEPS {
@@ -134,10 +152,17 @@ impl Links {
     }
 
     async fn serve(self: Rc<Self>, connection: Rc<Connection>, socket: Socket) {
-        let socket = connection.attach(socket, &self.own);
         let remote = socket.remote();
+        #[cfg(feature = "tls")]
+        let channel = match self.open_channel(&connection, socket).await {
+            Ok(channel) => channel,
+            Err(fault) => return self.fail_at(&connection, &fault, &remote),
+        };
+        #[cfg(not(feature = "tls"))]
+        let channel = Channel::plain(socket);
+        let channel = connection.attach(channel, &self.own);
         connection.spawn(self.clone().write(connection.clone()));
-        if let Err(fault) = self.read(&connection, socket).await {
+        if let Err(fault) = self.read(&connection, channel).await {
             self.fail_at(&connection, &fault, &remote);
         }
     }
@@ -147,13 +172,13 @@ impl Links {
         _ = poll_fn(|context| connection.poll_write(context)).await;
         if connection.has_heard_goodbye.get() {
             self.close(&connection);
-        } else if let Some(socket) = connection.socket.get() {
-            socket.shut_down();
+        } else if let Some(channel) = connection.channel.get() {
+            channel.socket.shut_down();
         }
     }
 
     /// Delivers what arrives, until the other end says goodbye.
-    async fn read(&self, connection: &Rc<Connection>, socket: &Socket) -> Result<(), Fault> {
+    async fn read(&self, connection: &Rc<Connection>, channel: &Channel) -> Result<(), Fault> {
         let (mut decoder, mut items, mut burst) = (Decoder::default(), Vec::new(), 0);
         loop {
             poll_fn(|context| self.inbox.borrow_mut().poll_room(context)).await;
@@ -167,11 +192,15 @@ impl Links {
                 }
                 Ok(())
             };
-            let result = poll_fn(|context| socket.poll_read(context, &mut decode)).await;
+            let result = poll_fn(|context| channel.poll_read(context, &mut decode)).await;
             connection.idle.set(0);
             for item in items.drain(..) {
                 match item {
-                    Item::Greeting(greeting) => self.greeted(connection, greeting),
+                    Item::Greeting(greeting) => {
+                        #[cfg(feature = "tls")]
+                        channel.check_name(&greeting.address)?;
+                        self.greeted(connection, greeting);
+                    }
                     Item::Frame(frame) => self.inbox.borrow_mut().push(Arrival::Frame(frame)),
                     Item::Goodbye => {
                         connection.has_heard_goodbye.set(true);
@@ -181,7 +210,7 @@ impl Links {
                     }
                 }
             }
-            result.map_err(Fault::Broken)??;
+            result.map_err(Fault::of_io)??;
             if burst >= BURST_BYTES {
                 burst = 0;
                 sleep(Duration::ZERO).await;
@@ -202,8 +231,8 @@ impl Links {
         }
         let rival = self.routes.borrow().get(address).filter(|it| it.dialled.is_some()).cloned();
         match rival {
-            // The other end has seen nothing of a dial in flight, which may never get through.
-            Some(rival) if rival.socket.get().is_none() => {
+            // The other end has seen no greeting of a dial in flight, which may never get through.
+            Some(rival) if rival.channel.get().is_none() => {
                 self.close(&rival);
                 rival.backlog.borrow_mut().take().into_iter().for_each(|it| connection.send(it));
             }
@@ -226,7 +255,7 @@ impl Links {
     }
 
     fn fail(&self, connection: &Rc<Connection>, fault: &Fault) {
-        let remote = connection.socket.get().map(Socket::remote);
+        let remote = connection.channel.get().map(|it| it.socket.remote());
         self.fail_at(connection, fault, &remote.unwrap_or_default());
     }
 
@@ -240,7 +269,9 @@ impl Links {
         if addresses.is_empty() && matches!(fault, Fault::Wire(_)) {
             addresses.extend(connection.peer_address().cloned());
         }
-        if !addresses.is_empty() || matches!(fault, Fault::Wire(_) | Fault::Silent) {
+        if !addresses.is_empty()
+            || matches!(fault, Fault::Wire(_) | Fault::Silent | Fault::Refused(_))
+        {
             self.note(fault, addresses.first(), remote);
         }
         for address in addresses {
@@ -277,5 +308,42 @@ impl Links {
 
     fn select(&self, is_wanted: impl Fn(&Connection) -> bool) -> Vec<Rc<Connection>> {
         self.connections.borrow().iter().filter(|it| is_wanted(it)).cloned().collect()
+    }
+}
+
+#[cfg(feature = "tls")]
+impl Links {
+    /// Makes the TLS handshake, if this host has certificates.
+    async fn open_channel(
+        &self,
+        connection: &Connection,
+        socket: Socket,
+    ) -> Result<Channel, Fault> {
+        let Some(certificates) = &self.certificates else { return Ok(Channel::plain(socket)) };
+        let session = certificates.begin(connection.dialled.as_ref()).map_err(Fault::Refused)?;
+        let timeout = async {
+            for _ in 0..GREETING_SWEEPS {
+                sleep(SWEEP_INTERVAL).await;
+            }
+            Err(Fault::Silent)
+        };
+        futures_lite::future::or(Channel::handshake(socket, session), timeout).await
+    }
+
+    /// Ends the connections that began with earlier certificates, since their peers' authority may have been dropped.
+    fn renew(&self) {
+        if self.certificates.as_ref().is_some_and(Certificates::maybe_renew) {
+            for connection in self.connections.borrow().iter() {
+                connection.outdated.update(|sweeps| sweeps.or(Some(0)));
+            }
+        }
+        for connection in self.select(|it| it.outdated.get().is_some() && it.peer.get().is_some()) {
+            connection.outdated.update(|sweeps| sweeps.map(|it| it + 1));
+            if connection.outdated.get() > Some(IDLE_SWEEPS) {
+                self.close(&connection);
+            } else {
+                self.retire(&connection);
+            }
+        }
     }
 }

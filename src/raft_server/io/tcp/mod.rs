@@ -4,9 +4,10 @@
 //! socket did not take at once.
 //!
 //! # Deliberately absent
-//! Encryption and authentication, and retries: the protocol repeats what matters.
+//! Retries: the protocol repeats what matters.
 
 mod address;
+mod channel;
 mod connection;
 mod faults;
 mod links;
@@ -31,6 +32,8 @@ use super::clock::SystemClock;
 use super::refusal;
 use super::runtime::{Task, spawn, watch_executor};
 use super::timers::sleep;
+#[cfg(feature = "tls")]
+use super::tls::{Certificates, TlsConfig};
 use crate::api::error::Error;
 use crate::api::members::Address;
 use crate::parts::{Arrival, Clock, Transport};
@@ -41,7 +44,8 @@ const CLOSING_PAUSES_MAX: u32 = 200;
 /// Carries frames over TCP. An address is `host:port`, with a name, an IPv4 address or an
 /// IPv6 address in brackets.
 ///
-/// It neither encrypts nor authenticates, so keep its port in a network that you trust.
+/// After [`bind`](Self::bind) it neither encrypts nor authenticates, so keep its port in a network that you trust. With
+/// the feature `tls`, `bind_tls` does both.
 pub struct TcpTransport {
     links: Rc<Links>,
     ports: Vec<Port>,
@@ -58,14 +62,33 @@ impl TcpTransport {
     /// # Panics
     /// Outside a glommio executor or [`IoBackend::run`](crate::IoBackend::run).
     pub async fn bind(listen: &str, advertised: &Address) -> Result<Self, Error> {
-        advertised.check()?;
-        check_port(advertised.as_str(), "the host's address")?;
+        Self::listen(listen, Links::new(greeting(advertised)?)).await
+    }
+
+    /// As [`bind`](Self::bind), but with mutual TLS on every connection.
+    ///
+    /// # Errors
+    /// Those of `bind` and of [`TlsConfig::from_pem_files`], or if the certificate does not name the host of `advertised`.
+    ///
+    /// # Panics
+    /// Outside a glommio executor or [`IoBackend::run`](crate::IoBackend::run).
+    #[cfg(feature = "tls")]
+    pub async fn bind_tls(
+        listen: &str,
+        advertised: &Address,
+        tls: &TlsConfig,
+    ) -> Result<Self, Error> {
+        let mut links = Links::new(greeting(advertised)?);
+        links.certificates = Some(Certificates::watch(tls, advertised)?);
+        Self::listen(listen, links).await
+    }
+
+    async fn listen(listen: &str, links: Links) -> Result<Self, Error> {
         check_port(listen, "IoConfig::listen")?;
         let _watchdog = watch_executor();
         let refused = |error| cannot_listen(listen, &error);
         let ports = Port::bind_all(listen).await.map_err(refused)?;
-        let own = Greeting { life: SystemClock.seed(), address: advertised.clone() };
-        let links = Rc::new(Links::new(own));
+        let links = Rc::new(links);
         let mut transport = Self { links: links.clone(), ports, tasks: Vec::new() };
         for port in &transport.ports {
             let listener = port.listener().map_err(refused)?;
@@ -120,6 +143,12 @@ impl fmt::Debug for TcpTransport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("TcpTransport").finish_non_exhaustive()
     }
+}
+
+fn greeting(advertised: &Address) -> Result<Greeting, Error> {
+    advertised.check()?;
+    check_port(advertised.as_str(), "the host's address")?;
+    Ok(Greeting { life: SystemClock.seed(), address: advertised.clone() })
 }
 
 fn check_port(address: &str, what: &str) -> Result<(), Error> {

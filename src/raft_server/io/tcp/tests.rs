@@ -1,5 +1,7 @@
 //! Transports on loopback. Those of one test share an executor, so the test decides what happens at once.
 
+mod tls;
+
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::net::{TcpListener, TcpStream};

@@ -22,6 +22,8 @@ const GOODBYE: u32 = u32::MAX;
 pub(super) enum WireError {
     #[error("the other end is no Raft host: check the addresses and ports")]
     Stranger,
+    #[error("the other end speaks TLS: set IoConfig::tls on all hosts or on none")]
+    Tls,
     #[error("the other end speaks version {0}, and this host {VERSION}: upgrade the older program")]
     Version(u32),
     #[error("the greeting is malformed")]
@@ -156,7 +158,12 @@ impl Decoder {
     fn take_preamble(&mut self, bytes: &mut &[u8]) -> Result<bool, WireError> {
         let is_complete = self.take_head(bytes);
         if !MAGIC.starts_with(&self.head[..self.head_bytes.min(MAGIC.len())]) {
-            return Err(WireError::Stranger);
+            // A TLS record begins with its type, 21 for an alert and 22 for a handshake.
+            return Err(if matches!(self.head[0], 21 | 22) {
+                WireError::Tls
+            } else {
+                WireError::Stranger
+            });
         }
         if is_complete {
             if self.word(2) != VERSION {
@@ -251,6 +258,7 @@ mod tests {
 
     #[test]
     fn each_error_names_its_cause() {
+        assert_eq!(decode(&[22, 3], 1), Err(WireError::Tls));
         assert_eq!(decode(b"G", 1), Err(WireError::Stranger));
         assert_eq!(decode(b"SUNSRAFT\x02\0\0\0", 1), Err(WireError::Version(2)));
         let after = |sound: usize, packet| {

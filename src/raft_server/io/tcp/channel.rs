@@ -1,0 +1,109 @@
+//! A connected socket, with its TLS session if the transport has certificates.
+
+#[cfg(feature = "tls")]
+use std::cell::RefCell;
+use std::io::{self, IoSlice};
+#[cfg(feature = "tls")]
+use std::task::ready;
+use std::task::{Context, Poll};
+
+#[cfg(feature = "tls")]
+use super::faults::Fault;
+use super::socket::Socket;
+#[cfg(feature = "tls")]
+use crate::{api::members::Address, io::tls::Session};
+
+/// Carries the bytes of `wire`. After a write that took nothing, the next one must offer the same bytes first.
+pub(super) struct Channel {
+    pub socket: Socket,
+    /// A session whose handshake is complete.
+    #[cfg(feature = "tls")]
+    session: Option<RefCell<Session>>,
+}
+
+impl Channel {
+    pub(super) fn plain(socket: Socket) -> Self {
+        Self {
+            socket,
+            #[cfg(feature = "tls")]
+            session: None,
+        }
+    }
+
+    /// Passes what has arrived to `consume`: no bytes if the other end has closed.
+    pub(super) fn poll_read<T>(
+        &self,
+        context: &mut Context<'_>,
+        consume: impl FnOnce(&[u8]) -> T,
+    ) -> Poll<io::Result<T>> {
+        #[cfg(feature = "tls")]
+        if let Some(session) = &self.session {
+            let (mut session, mut is_open) = (session.borrow_mut(), true);
+            while is_open && !session.has_input() {
+                is_open = ready!(self.socket.poll_read(context, |it| session.receive(it)))??;
+            }
+            return Poll::Ready(Ok(session.take_input(consume)));
+        }
+        self.socket.poll_read(context, consume)
+    }
+
+    /// Writes what the socket takes at once, and returns the number of bytes. An error will come again.
+    pub(super) fn write(&self, slices: &[IoSlice<'_>]) -> usize {
+        #[cfg(feature = "tls")]
+        if let Some(session) = &self.session {
+            let written =
+                session.borrow_mut().poll_write(slices, |it| self.socket.write(it).into());
+            return if let Poll::Ready(Ok(count)) = written { count } else { 0 };
+        }
+        self.socket.write(slices).unwrap_or(0)
+    }
+
+    pub(super) fn poll_write(
+        &self,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        #[cfg(feature = "tls")]
+        if let Some(session) = &self.session {
+            return session
+                .borrow_mut()
+                .poll_write(slices, |it| self.socket.poll_write(context, it));
+        }
+        self.socket.poll_write(context, slices)
+    }
+}
+
+#[cfg(feature = "tls")]
+impl Channel {
+    /// Completes once the other end's certificate is verified.
+    pub(super) async fn handshake(socket: Socket, mut session: Session) -> Result<Self, Fault> {
+        std::future::poll_fn(|context| {
+            loop {
+                ready!(session.poll_flush(|it| socket.poll_write(context, it)))
+                    .map_err(Fault::of_io)?;
+                if !session.is_handshaking() {
+                    return Poll::Ready(Ok(()));
+                }
+                match ready!(socket.poll_read(context, |it| session.receive(it))).flatten() {
+                    Ok(true) => {}
+                    Ok(false) => return Poll::Ready(Err(Fault::Closed)),
+                    Err(error) => {
+                        // The alert tells the other end why, if the socket takes it.
+                        _ = session.poll_flush(|it| socket.write(it).into());
+                        return Poll::Ready(Err(Fault::of_io(error)));
+                    }
+                }
+            }
+        })
+        .await?;
+        Ok(Self { socket, session: Some(session.into()) })
+    }
+
+    /// Checks that the other end may call itself `address`.
+    pub(super) fn check_name(&self, address: &Address) -> Result<(), Fault> {
+        self.session
+            .as_ref()
+            .map_or(Ok(()), |it| it.borrow().check_name(address))
+            .map_err(Fault::Refused)
+    }
+}

@@ -1,0 +1,64 @@
+//! The files of a host's certificate, key and authorities.
+
+use std::path::{Path, PathBuf};
+
+use sunstar_tls::{Audience, NodeFiles, NodeTls, TlsError};
+
+use crate::api::error::Error;
+use crate::api::members::Address;
+use crate::io::refusal;
+
+/// Mutual TLS between hosts, for [`IoConfig::tls`](crate::IoConfig::tls) and
+/// [`TcpTransport::bind_tls`](crate::io::TcpTransport::bind_tls). `docs/raft-tls.md` is the manual.
+///
+/// A running host reads the files again when they change, so certificates can be renewed in place.
+#[derive(Clone, Debug)]
+pub struct TlsConfig {
+    files: NodeFiles,
+}
+
+impl TlsConfig {
+    /// Reads and checks three PEM files.
+    ///
+    /// - `certificate`: this host's, followed by any intermediate ones. It must name the host of this host's address.
+    /// - `key`: the certificate's unencrypted private key. It may be in the same file.
+    /// - `authority`: the authorities that sign hosts. Whoever has a certificate from one of them is trusted as a host.
+    ///
+    /// # Errors
+    /// If a file cannot be read, the key is another certificate's, or other hosts would refuse the certificate: for example,
+    /// if it has expired or none of the authorities has signed it. The error names the file.
+    pub fn from_pem_files(
+        certificate: impl AsRef<Path>,
+        key: impl AsRef<Path>,
+        authority: impl AsRef<Path>,
+    ) -> Result<Self, Error> {
+        // The program may change its directory before the files are read again.
+        let [certificate, key, ca] = [certificate.as_ref(), key.as_ref(), authority.as_ref()]
+            .map(|path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned()));
+        let config =
+            Self { files: NodeFiles { certificate, key, for_nodes: None, ca, client_ca: None } };
+        config.load(None)?;
+        Ok(config)
+    }
+
+    pub(super) fn paths(&self) -> impl Iterator<Item = &PathBuf> {
+        self.files.paths()
+    }
+
+    /// Reads the files, and checks the certificate as the hosts that dial `address` will.
+    pub(super) fn load(&self, address: Option<&Address>) -> Result<NodeTls, Error> {
+        let unusable = |error: TlsError| refusal(format!("cannot use TLS with {error}"));
+        let node_addresses = address.iter().map(|it| it.as_str().to_owned()).collect();
+        let audience = Audience { node_addresses, ..Audience::default() };
+        let tls = NodeTls::load(&self.files, &audience).map_err(unusable)?;
+        if tls.is_unusual {
+            let cause = "a host's certificate needs a subjectAltName, and both serverAuth and clientAuth in any \
+                         extendedKeyUsage";
+            return Err(unusable(TlsError {
+                path: self.files.certificate.clone(),
+                cause: cause.to_owned(),
+            }));
+        }
+        Ok(tls)
+    }
+}

@@ -1,0 +1,138 @@
+//! Keeps a transport's certificates as new as their files. A thread reads those, since they may be on a slow mount.
+
+use std::cell::RefCell;
+use std::fs;
+use std::io;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
+
+use sunstar_tls::NodeTls;
+
+use super::config::TlsConfig;
+use super::session::Session;
+use crate::api::error::Error;
+use crate::api::members::Address;
+use crate::io::refusal;
+
+/// How often the files are compared with those in use.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The intervals between two warnings about files that cannot be used.
+const QUIET_INTERVALS: u32 = 60;
+
+/// The bytes of each file, if it can be read.
+type Contents = Vec<Option<Vec<u8>>>;
+
+/// The certificates with which a transport begins its sessions.
+pub(crate) struct Certificates {
+    current: RefCell<NodeTls>,
+    renewed: mpsc::Receiver<NodeTls>,
+    /// Dropping this sender ends the thread.
+    _running: mpsc::Sender<()>,
+}
+
+/// The thread's view of the files.
+struct Watcher {
+    config: TlsConfig,
+    address: Address,
+    /// The files as they were just before the certificates in use were loaded.
+    loaded: Contents,
+    /// The attempts in a row that have failed, modulo [`QUIET_INTERVALS`].
+    failures: u32,
+}
+
+impl Certificates {
+    /// Loads the certificates of the host at `address`, and begins to watch their files.
+    pub(crate) fn watch(config: &TlsConfig, address: &Address) -> Result<Self, Error> {
+        let (mut watcher, current) = Watcher::new(config, address)?;
+        let ((sender, renewed), (running, rest)) = (mpsc::channel(), mpsc::channel());
+        let watch = move || {
+            while rest.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                if let Some(tls) = watcher.look() {
+                    _ = sender.send(tls);
+                }
+            }
+        };
+        thread::Builder::new().name("raft-tls".to_owned()).spawn(watch).map_err(|error| {
+            refusal(format!("cannot start the thread that renews certificates: {error}"))
+        })?;
+        Ok(Self { current: current.into(), renewed, _running: running })
+    }
+
+    /// Changes to the newest certificates, if the files have changed.
+    pub(crate) fn maybe_renew(&self) -> bool {
+        self.renewed.try_iter().last().map(|tls| self.current.replace(tls)).is_some()
+    }
+
+    /// Begins the session of a connection that this host has dialled, or else accepted.
+    pub(crate) fn begin(&self, dialled: Option<&Address>) -> io::Result<Session> {
+        let tls = self.current.borrow();
+        Ok(Session::new(match dialled {
+            Some(address) => tls.outgoing.connect(address.as_str())?,
+            None => tls.accept_node(),
+        }))
+    }
+}
+
+impl Watcher {
+    fn new(config: &TlsConfig, address: &Address) -> Result<(Self, NodeTls), Error> {
+        let (loaded, tls) = (read(config), config.load(Some(address))?);
+        for warning in &tls.review().warnings {
+            tracing::warn!(host = %address, "{warning}");
+        }
+        Ok((Self { config: config.clone(), address: address.clone(), loaded, failures: 0 }, tls))
+    }
+
+    /// Returns new certificates if the files have changed and can be used.
+    fn look(&mut self) -> Option<NodeTls> {
+        if read(&self.config) == self.loaded {
+            self.failures = 0;
+            return None;
+        }
+        match Self::new(&self.config, &self.address) {
+            Ok((watcher, tls)) => {
+                tracing::info!(host = %self.address, "the certificates are renewed");
+                *self = watcher;
+                Some(tls)
+            }
+            Err(error) => {
+                // The first attempt may have come between the writes of a certificate and of its key.
+                if self.failures == 1 {
+                    tracing::warn!(host = %self.address, "the old certificates stay in use: {error}");
+                }
+                self.failures = (self.failures + 1) % QUIET_INTERVALS;
+                None
+            }
+        }
+    }
+}
+
+fn read(config: &TlsConfig) -> Contents {
+    config.paths().map(|path| fs::read(path).ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use sunstar_test_authority::Authority;
+
+    use super::*;
+
+    #[test]
+    fn only_files_that_have_changed_and_are_usable_replace_the_certificates() {
+        let directory = tempfile::tempdir().unwrap();
+        let authority = Authority::new(directory.path(), "ca");
+        let own = authority.issue("own", &["db1"]);
+        let config = TlsConfig::from_pem_files(&own, &own, &authority.file).unwrap();
+        let (mut watcher, _) = Watcher::new(&config, &"db1:7".into()).unwrap();
+        assert!(watcher.look().is_none());
+        fs::remove_file(&own).unwrap();
+        assert!(watcher.look().is_none());
+        for (host, year, is_usable) in
+            [("db2", 2100, false), ("db1", 2001, false), ("db1", 2100, true)]
+        {
+            authority.issue_until("own", &[host], year);
+            assert_eq!(watcher.look().is_some(), is_usable, "{host} until {year}");
+        }
+        assert!(watcher.look().is_none());
+    }
+}

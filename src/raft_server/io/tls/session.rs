@@ -1,0 +1,88 @@
+//! One connection's TLS session, and the bytes that wait on either side of it. No I/O.
+
+use std::io::{self, ErrorKind, IoSlice};
+use std::task::{Poll, ready};
+
+use sunstar_tls::Tunnel;
+
+use crate::api::members::Address;
+
+/// The most bytes that are encrypted before the socket has taken them.
+const WRITE_BYTES: usize = 64 << 10;
+
+pub(crate) struct Session {
+    tunnel: Tunnel,
+    /// Decrypted bytes that the reader has not taken.
+    input: Vec<u8>,
+    /// Records that the socket has not taken.
+    output: Vec<u8>,
+    /// The bytes that were encrypted, and are not reported as written yet.
+    unreported: Vec<u8>,
+}
+
+impl Session {
+    pub(super) fn new(tunnel: Tunnel) -> Self {
+        Self { tunnel, input: Vec::new(), output: Vec::new(), unreported: Vec::new() }
+    }
+
+    pub(crate) fn is_handshaking(&self) -> bool {
+        self.tunnel.is_handshaking()
+    }
+
+    /// Checks that the other end's certificate names the host of `address`.
+    pub(crate) fn check_name(&self, address: &Address) -> io::Result<()> {
+        self.tunnel.check_name(address.as_str())
+    }
+
+    /// Decrypts what the socket has received. Returns whether more may come.
+    pub(crate) fn receive(&mut self, records: &[u8]) -> io::Result<bool> {
+        self.tunnel.decrypt(records, |plain| self.input.extend_from_slice(plain))?;
+        Ok(!records.is_empty() && !self.tunnel.is_ended())
+    }
+
+    pub(crate) fn has_input(&self) -> bool {
+        !self.input.is_empty()
+    }
+
+    /// Passes the decrypted bytes to `consume`.
+    pub(crate) fn take_input<T>(&mut self, consume: impl FnOnce(&[u8]) -> T) -> T {
+        let result = consume(&self.input);
+        self.input.clear();
+        result
+    }
+
+    /// Encrypts the first bytes of `slices`, and returns their number once `send` has taken all their records. Until then,
+    /// each call must offer those bytes again. So a connection without a backlog has nothing left to send.
+    pub(crate) fn poll_write(
+        &mut self,
+        slices: &[IoSlice<'_>],
+        send: impl FnMut(&[IoSlice<'_>]) -> Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        if self.unreported.is_empty() {
+            for slice in slices {
+                let count = slice.len().min(WRITE_BYTES - self.unreported.len());
+                self.unreported.extend_from_slice(&slice[..count]);
+            }
+            self.tunnel.encrypt(&self.unreported).inspect_err(|_| self.unreported.clear())?;
+        }
+        ready!(self.poll_flush(send))?;
+        let count = self.unreported.len();
+        self.unreported.clear();
+        Poll::Ready(Ok(count))
+    }
+
+    /// Passes all waiting records to `send`.
+    pub(crate) fn poll_flush(
+        &mut self,
+        mut send: impl FnMut(&[IoSlice<'_>]) -> Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<()>> {
+        self.tunnel.flush(&mut self.output);
+        while !self.output.is_empty() {
+            match ready!(send(&[IoSlice::new(&self.output)]))? {
+                0 => return Poll::Ready(Err(ErrorKind::WriteZero.into())),
+                count => _ = self.output.drain(..count),
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
