@@ -7,10 +7,12 @@ use std::thread;
 use rustix::thread::{CpuSet, sched_setaffinity};
 
 use super::clock::{SystemClock, paced};
+use super::disk::DiskStorage;
+use super::refusal::refusal;
 use super::runtime::{IoBackend, spawn};
+use super::tcp::TcpTransport;
 #[cfg(feature = "tls")]
 use super::tls::TlsConfig;
-use super::{DiskStorage, TcpTransport, refusal};
 use crate::api::config::HostConfig;
 use crate::api::error::{ConfigError, Error};
 use crate::driver::handle::HostHandle;

@@ -3,6 +3,7 @@
 mod clock;
 mod disk;
 pub(crate) mod host;
+mod refusal;
 pub(crate) mod runtime;
 mod tcp;
 #[cfg(test)]
@@ -17,10 +18,3 @@ pub use disk::{DiskSnapshotReader, DiskSnapshotWriter, DiskStorage};
 pub use tcp::TcpTransport;
 #[cfg(feature = "tls")]
 pub use tls::TlsConfig;
-
-use crate::api::error::{Error, Reason};
-
-/// The operating system, or a setting for it, keeps a host from starting.
-fn refusal(message: String) -> Error {
-    Error::Rejected(Reason::System(message))
-}

@@ -14,7 +14,7 @@ use glommio::{LocalExecutorBuilder, Placement};
 use rustix::event::epoll::{self, CreateFlags};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::refusal;
+use super::refusal::refusal;
 use super::watchdog::Watchdog;
 use crate::api::error::Error;
 

@@ -13,10 +13,10 @@ use futures_lite::{FutureExt, StreamExt};
 use sunstar_base::GroupId;
 use sunstar_wal::{BatchNumber, Log, SegmentId, Write};
 
-use super::Options;
 use super::contents::Contents;
 use super::directory::{Directory, failed};
 use super::end_mark::EndMarkWriter;
+use super::options::Options;
 use super::recovery::Found;
 use super::segment::Segment;
 use super::snapshot::Outcome;

@@ -21,6 +21,7 @@ mod directory;
 mod end_mark;
 mod journal;
 mod marker;
+mod options;
 mod recovery;
 mod segment;
 mod snapshot;
@@ -34,14 +35,13 @@ use std::fmt;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_channel::{mpsc, oneshot};
 use sunstar_base::{GroupId, NodeId};
-use sunstar_wal::SEGMENT_BYTES_MIN;
 
 use self::directory::Directory;
 use self::journal::{Journal, Reply, Request};
+use self::options::Options;
 use self::snapshot::Snapshots;
 pub use self::snapshot::{DiskSnapshotReader, DiskSnapshotWriter};
 use super::runtime::{spawn, watch_executor};
@@ -64,33 +64,6 @@ pub struct DiskStorage {
     snapshots: Snapshots,
     /// The journal keeps this up to date.
     is_full: Rc<Cell<bool>>,
-}
-
-/// What tests vary.
-#[derive(Clone, Copy, Debug)]
-struct Options {
-    /// The length of a new directory's segments.
-    segment_bytes: u64,
-    /// How long the log must rest before it writes its closing batch.
-    idle_delay: Duration,
-    /// How long to wait for the lock: a storage that was dropped may still be finishing a write.
-    lock_timeout: Duration,
-    /// Whether to try direct I/O.
-    is_direct: bool,
-    /// Called with the directory before a segment is made. It fails to imitate a full disk.
-    check_room: fn(&Path) -> std::io::Result<()>,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self {
-            segment_bytes: SEGMENT_BYTES_MIN,
-            idle_delay: Duration::from_millis(100),
-            lock_timeout: Duration::from_secs(1),
-            is_direct: true,
-            check_room: |_| Ok(()),
-        }
-    }
 }
 
 impl DiskStorage {

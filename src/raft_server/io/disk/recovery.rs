@@ -9,11 +9,11 @@ use rustix::fs::{Advice, fadvise};
 use sunstar_base::NodeId;
 use sunstar_wal::{BLOCK, BatchNumber, EndMark, LogError, Recovered, Recovery, SegmentId};
 
-use super::Options;
 use super::contents::Contents;
 use super::directory::{Directory, Listing, damaged, failed, lacks_room, unusable};
 use super::end_mark::{self, EndMarkFile};
 use super::marker::Marker;
+use super::options::Options;
 use super::worker::Worker;
 use crate::parts::StorageError;
 

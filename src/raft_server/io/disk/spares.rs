@@ -19,9 +19,9 @@ use rustix::fs::{FallocateFlags, OFlags, fallocate, fcntl_setfl};
 use rustix::io::Errno;
 use sunstar_wal::{BLOCK, BatchNumber, Log, Reserve, SegmentId};
 
-use super::Options;
 use super::directory::{Directory, failed, lacks_room, temporary};
 use super::marker::Marker;
+use super::options::Options;
 use super::snapshot::Outcome;
 use super::worker::Worker;
 use crate::io::clock::SystemClock;

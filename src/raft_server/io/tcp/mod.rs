@@ -29,7 +29,7 @@ use self::links::{Links, SWEEP_INTERVAL};
 use self::socket::Port;
 use self::wire::Greeting;
 use super::clock::SystemClock;
-use super::refusal;
+use super::refusal::refusal;
 use super::runtime::{Task, spawn, watch_executor};
 use super::timers::sleep;
 #[cfg(feature = "tls")]

@@ -6,7 +6,7 @@ use sunstar_tls::{Audience, NodeFiles, NodeTls, TlsError};
 
 use crate::api::error::Error;
 use crate::api::members::Address;
-use crate::io::refusal;
+use crate::io::refusal::refusal;
 
 /// Mutual TLS between hosts, for [`IoConfig::tls`](crate::IoConfig::tls) and
 /// [`TcpTransport::bind_tls`](crate::io::TcpTransport::bind_tls). `docs/raft-tls.md` is the manual.

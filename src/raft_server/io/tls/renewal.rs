@@ -13,7 +13,7 @@ use super::config::TlsConfig;
 use super::session::Session;
 use crate::api::error::Error;
 use crate::api::members::Address;
-use crate::io::refusal;
+use crate::io::refusal::refusal;
 
 /// How often the files are compared with those in use.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -1,0 +1,32 @@
+//! The storage's settings, which only tests vary.
+
+use std::path::Path;
+use std::time::Duration;
+
+use sunstar_wal::SEGMENT_BYTES_MIN;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Options {
+    /// The length of a new directory's segments.
+    pub segment_bytes: u64,
+    /// How long the log must rest before it writes its closing batch.
+    pub idle_delay: Duration,
+    /// How long to wait for the lock: a storage that was dropped may still be finishing a write.
+    pub lock_timeout: Duration,
+    /// Whether to try direct I/O.
+    pub is_direct: bool,
+    /// Called with the directory before a segment is made. It fails to imitate a full disk.
+    pub check_room: fn(&Path) -> std::io::Result<()>,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            segment_bytes: SEGMENT_BYTES_MIN,
+            idle_delay: Duration::from_millis(100),
+            lock_timeout: Duration::from_secs(1),
+            is_direct: true,
+            check_room: |_| Ok(()),
+        }
+    }
+}
