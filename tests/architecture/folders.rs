@@ -38,6 +38,7 @@ pub(crate) const ORDERS: &[(&str, &[&str])] = &[
         "src/placement",
         &["shard_map", "balance", "catalogue", "past", "draft", "master", "planning"],
     ),
+    ("src/raft_server", &["api", "parts", "protocol", "driver", "sessions", "testing", "io"]),
     (
         "src/reactor",
         &[
