@@ -29,7 +29,7 @@ pub(super) fn items(docs: &Path) -> io::Result<BTreeSet<String>> {
 
 /// How `item` of a release breaks programs, given the items of `today`; nothing if it is kept.
 pub(super) fn breakage(item: &str, today: &BTreeSet<String>) -> Option<String> {
-    if today.contains(item) {
+    if today.contains(item) || has_wider_bound(item, today) {
         return None;
     }
     let changed = Declaration::parse(item).and_then(|old| {
@@ -38,6 +38,15 @@ pub(super) fn breakage(item: &str, today: &BTreeSet<String>) -> Option<String> {
         Some(old.breakage(&new))
     });
     changed.unwrap_or_else(|| Some(format!("gone: {item}")))
+}
+
+/// Whether an `impl<T: Old> Type<T>` is now for a trait that every `Old` has.
+fn has_wider_bound(item: &str, today: &BTreeSet<String>) -> bool {
+    let bound = item.split_once(": impl<").and_then(|(_, rest)| before(rest, ">").split_once(": "));
+    let Some((parameter, old)) = bound else { return false };
+    let (head, tail) = (format!(": impl<{parameter}: {old}> "), format!(" for {parameter}"));
+    let mut implied = today.iter().filter_map(|line| line.split_once(&head)?.1.strip_suffix(&tail));
+    implied.any(|new| today.contains(&item.replace(&head, &format!(": impl<{parameter}: {new}> "))))
 }
 
 fn read_module(folder: &Path, module: &str, lines: &mut BTreeSet<String>) -> io::Result<()> {
@@ -238,6 +247,24 @@ mod tests {
             ),
         ] {
             assert_eq!(change(old, new), None);
+        }
+    }
+
+    #[test]
+    fn a_bound_may_change_only_to_one_that_it_implies() {
+        for (blanket, is_kept) in [
+            ("impl<M: A> B for M", true),
+            ("impl<M: B> A for M", false),
+            ("impl<M: A> B for Box<M>", false),
+        ] {
+            let today =
+                ["m::struct.S: impl<M: B> S<M>".to_owned(), format!("m::trait.B: {blanket}")]
+                    .into();
+            assert_eq!(
+                breakage("m::struct.S: impl<M: A> S<M>", &today).is_none(),
+                is_kept,
+                "{blanket}"
+            );
         }
     }
 
