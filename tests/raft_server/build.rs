@@ -1,10 +1,13 @@
-//! Joins the Rust blocks of `docs/raft.md` into one file, as a reader would, for `page.rs` to compile and run.
-
-const PAGE: &str = "../../docs/raft.md";
+//! Joins the Rust blocks of each page of the manual into one file, as a reader would, for `page.rs` to compile and run.
 
 fn main() {
-    println!("cargo::rerun-if-changed={PAGE}");
-    let page = std::fs::read_to_string(PAGE).expect("the manual exists");
+    ["raft.md", "raft-operations.md", "raft-sessions.md"].into_iter().for_each(extract);
+}
+
+fn extract(name: &str) {
+    let path = format!("../../docs/{name}");
+    println!("cargo::rerun-if-changed={path}");
+    let page = std::fs::read_to_string(path).expect("the manual exists");
     // Other lines stay as empty ones, so that the compiler reports the page's line numbers.
     let (mut code, mut is_rust) = (String::new(), false);
     for line in page.lines() {
@@ -16,5 +19,5 @@ fn main() {
         code.push('\n');
     }
     let directory = std::env::var("OUT_DIR").expect("cargo sets it");
-    std::fs::write(format!("{directory}/raft.md.rs"), code).expect("a writable directory");
+    std::fs::write(format!("{directory}/{name}.rs"), code).expect("a writable directory");
 }

@@ -1,6 +1,22 @@
-//! The Rust blocks of `docs/raft.md`, which `build.rs` has joined, and the tests that call them.
+//! The Rust blocks of `docs/raft.md` and its further pages, which `build.rs` has joined, and the tests that call them.
 
 include!(concat!(env!("OUT_DIR"), "/raft.md.rs"));
+include!(concat!(env!("OUT_DIR"), "/raft-operations.md.rs"));
+
+mod sessions {
+    include!(concat!(env!("OUT_DIR"), "/raft-sessions.md.rs"));
+
+    #[test]
+    fn two_requests_draw_two_tickets() {
+        use super::calls::{new_members, patient};
+
+        let (directory, members) = (crate::cluster::testbed().new_directory(), new_members(1));
+        let host =
+            HostHandle::spawn(patient(super::NodeId(1), &members), directory.path()).unwrap();
+        assert_eq!(draw_two(&host, GroupConfig::new(super::GROUP, members)).unwrap(), [1, 2]);
+        host.stop().wait().unwrap();
+    }
+}
 
 mod calls {
     use sunstar_raft_server::io::TcpTransport;
@@ -48,6 +64,14 @@ mod calls {
         let values = [("dots", ".".repeat(100)), ("greeting", "hello, world".to_owned())];
         let values = BTreeMap::from(values.map(|(key, value)| (key.to_owned(), value)));
         assert_eq!(stores[3].read(|store| store.values.clone()).wait().unwrap(), values);
+        assert!(changed.address(await_leader(&stores[3]).unwrap()).is_some());
+        wait_until("no follower lags", || largest_lag(&stores[3]).unwrap() == Some(0));
+        let malformed = stores[3].add_learner(NodeId(5), "http://db5").wait().unwrap_err();
+        assert!(malformed.to_string().contains("is malformed"), "{malformed}");
+        let (backup, alone) = (directory.path().join("backup"), Members::new([(new, &address)]));
+        back_up(&stores[1], &backup).unwrap();
+        let copy = restore(&host, GroupConfig::new(GroupId(2), alone), &backup).unwrap();
+        assert_eq!(copy.read(|store| store.values.clone()).wait().unwrap(), values);
         assert_eq!(salvage(&stores[3]).unwrap(), values);
         stop(&stores);
     }
@@ -96,6 +120,18 @@ mod calls {
     }
 
     #[test]
+    fn a_host_that_has_panicked_reports_no_clean_stop() {
+        let (directory, members) = (testbed().new_directory(), new_members(1));
+        let store = start(NodeId(1), &members.to_string(), directory.path()).unwrap();
+        let panicking =
+            store.host().start::<Store>(GroupConfig::new(GroupId(2), members), || panic!("a bug"));
+        assert!(panicking.wait().is_err());
+        assert!(
+            matches!(store.stopped().wait().unwrap_err().reason(), Reason::Panicked(text) if text == "a bug")
+        );
+    }
+
+    #[test]
     fn the_table_of_settings_has_every_field_with_its_default() {
         let page = include_str!("../../docs/raft.md");
         let (host, io) = (HostConfig::new(NodeId(1), "a"), IoConfig::new("d"));
@@ -110,17 +146,18 @@ mod calls {
                 _ => value.to_lowercase().replace('s', " s").replace("m s", " ms"),
             };
             assert!(page.contains(&format!("Config::{field}` | {shown} |")), "{field}: {shown}");
-            count += 1;
+            // That field exists only if another package of the build asks for the feature.
+            count += usize::from(field != "tls");
         }
         assert_eq!(count, 9);
     }
 
-    fn new_members(count: u64) -> Members {
+    pub(super) fn new_members(count: u64) -> Members {
         Members::new((1..=count).map(|node| (NodeId(node), free_address())))
     }
 
     /// Settings with which no call times out on a busy machine.
-    fn patient(node: NodeId, members: &Members) -> HostConfig {
+    pub(super) fn patient(node: NodeId, members: &Members) -> HostConfig {
         let mut config = HostConfig::new(node, members.address(node).expect("a member"));
         config.request_timeout = TIMEOUT;
         config
