@@ -9,6 +9,7 @@ use super::events::Events;
 use super::host::Host;
 use super::hosted::Hosted;
 use super::inlet::{Pending, Remote};
+use super::mailbox::output_to;
 use super::server::Server;
 use crate::api::config::GroupConfig;
 use crate::api::disk_machine::{DiskStateMachine, OnDisk};
@@ -159,8 +160,11 @@ impl<M: Replicated> Handle<M> {
         command: Vec<u8>,
         convert: impl FnOnce(M::Output) -> R + Send + 'static,
     ) -> Pending<R> {
-        self.visit(|server, done: Done<R>| match server {
-            Ok(server) => server.submit_then(command, |output| done(output.map(convert))),
+        self.visit(move |server, done: Done<R>| match server {
+            Ok(server) => {
+                let done = output_to(|output| done(output.map(convert)));
+                server.call_with(&command, |at| Call::Submit(at, done));
+            }
             Err(reason) => done(Err(Error::Rejected(reason))),
         })
     }
@@ -168,7 +172,10 @@ impl<M: Replicated> Handle<M> {
     /// See [`Server::enqueue`].
     pub fn enqueue(&self, command: impl Into<Vec<u8>>) -> Pending<()> {
         let command = command.into();
-        self.call(|done| Call::Enqueue(command, done))
+        self.visit(move |server, done| match server {
+            Ok(server) => server.call_with(&command, |at| Call::Enqueue(at, done)),
+            Err(reason) => done(Err(Error::Rejected(reason))),
+        })
     }
 
     /// See [`Server::read`]. `query` runs on the host's thread, so keep it short.
@@ -215,7 +222,9 @@ impl<M: Replicated> Handle<M> {
 
     /// See [`Server::change_members_from`].
     pub fn change_members_from(&self, expected: Members, members: Members) -> Pending<()> {
-        self.call(|done| Call::Change(Change::Members(members), Some(Box::new(expected)), done))
+        self.call(|done| {
+            Call::Change(Change::Members(members).into(), Some(Box::new(expected)), done)
+        })
     }
 
     /// See [`Server::add_voter`].
@@ -276,7 +285,7 @@ impl<M: Replicated> Handle<M> {
     }
 
     fn change(&self, change: Change) -> Pending<()> {
-        self.call(|done| Call::Change(change, None, done))
+        self.call(|done| Call::Change(change.into(), None, done))
     }
 
     pub(super) fn call<T: Send + 'static>(

@@ -47,7 +47,7 @@ impl<M: StateMachine, F: Fn() -> M> Machine for InMemory<M, F> {
     ) -> Result<(), Reason> {
         let output = self.state.borrow_mut().apply(command, position);
         if let Some(done) = done {
-            done(Ok(&mut Some(output)));
+            done.give(Ok(&mut Some(output)));
         }
         Ok(())
     }

@@ -62,7 +62,7 @@ impl<D: DiskStateMachine> Machine for Rc<Owner<D>> {
     ) -> Result<(), Reason> {
         if position.index <= self.applied.get() {
             if let Some(done) = done {
-                done(Err(Error::Unknown(Reason::SnapshotInstalled)));
+                done.give(Err(Error::Unknown(Reason::SnapshotInstalled)));
             }
             return Ok(());
         }
@@ -75,8 +75,8 @@ impl<D: DiskStateMachine> Machine for Rc<Owner<D>> {
         let mut output =
             self.state.borrow_mut().0.apply(command, position).map(Some).map_err(fatal);
         match (done, &mut output) {
-            (Some(done), Ok(output)) => done(Ok(output)),
-            (Some(done), Err(reason)) => done(Err(Error::Unknown(reason.clone()))),
+            (Some(done), Ok(output)) => done.give(Ok(output)),
+            (Some(done), Err(reason)) => done.give(Err(Error::Unknown(reason.clone()))),
             (None, _) => {}
         }
         output.map(drop)

@@ -1,15 +1,15 @@
 //! One member of one group, for callers on its host's thread.
 
-use std::any::Any;
 use std::cell::{OnceCell, RefCell};
 use std::fmt;
+use std::ops::Range;
 use std::rc::Rc;
 
 use sunstar_base::{GroupId, NodeId};
 
 use super::events::Events;
 use super::host::Host;
-use super::mailbox::{answer, ask};
+use super::mailbox::{ask, output};
 use crate::api::error::{Error, Reason};
 use crate::api::machine::Replicated;
 use crate::api::members::{Address, Members};
@@ -70,8 +70,8 @@ impl<M: Replicated> Server<M> {
         &self,
         command: C,
     ) -> impl Future<Output = Result<M::Output, Error>> + use<M, C> {
-        let (answerer, answer) = answer();
-        self.submit_then(command.into(), move |result| answerer.give(result));
+        let (done, answer) = output();
+        self.call_with(&command.into(), |at| Call::Submit(at, done));
         answer
     }
 
@@ -84,7 +84,7 @@ impl<M: Replicated> Server<M> {
         &self,
         command: C,
     ) -> impl Future<Output = Result<(), Error>> + use<M, C> {
-        ask(|done| self.call(Call::Enqueue(command.into(), done)))
+        ask(|done| self.call_with(&command.into(), |at| Call::Enqueue(at, done)))
     }
 
     /// Reads linearizably: `query` sees every command that was answered, on any member, before this call. Nothing is
@@ -152,7 +152,7 @@ impl<M: Replicated> Server<M> {
         members: Members,
     ) -> impl Future<Output = Result<(), Error>> + use<M> {
         ask(|done| {
-            self.call(Call::Change(Change::Members(members), Some(Box::new(expected)), done))
+            self.call(Call::Change(Change::Members(members).into(), Some(Box::new(expected)), done))
         })
     }
 
@@ -262,7 +262,7 @@ impl<M: Replicated> Server<M> {
     }
 
     fn change(&self, change: Change) -> impl Future<Output = Result<(), Error>> + use<M> {
-        ask(|done| self.call(Call::Change(change, None, done)))
+        ask(|done| self.call(Call::Change(change.into(), None, done)))
     }
 
     pub(super) fn query<R>(&self, query: impl FnOnce(&M) -> R) -> Result<R, Error> {
@@ -273,16 +273,10 @@ impl<M: Replicated> Server<M> {
         self.call(Call::Watch(done));
     }
 
-    pub(super) fn submit_then(
-        &self,
-        command: Vec<u8>,
-        done: impl FnOnce(Result<M::Output, Error>) + 'static,
-    ) {
-        let take = |output: &mut dyn Any| {
-            let output = output.downcast_mut().and_then(Option::<M::Output>::take);
-            output.expect("the output of this server's machine")
-        };
-        self.call(Call::Submit(command, Box::new(move |result| done(result.map(take)))));
+    /// Makes a call that carries a command.
+    pub(super) fn call_with(&self, command: &[u8], make: impl FnOnce(Range<usize>) -> Call) {
+        let command = if self.0.ended.get().is_none() { command } else { &[] };
+        self.call(make(self.0.host.mailbox().keep(command)));
     }
 
     pub(super) fn call(&self, call: Call) {

@@ -1,5 +1,6 @@
 //! The host's loop: each poll of its future is one turn of the protocol.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -17,7 +18,7 @@ use crate::api::config::HostConfig;
 use crate::api::error::{Error, Reason};
 use crate::parts::{Clock, FailureDetector, Parts, Storage, StorageError, Transport};
 use crate::protocol::Protocol;
-use crate::protocol::calls::{Request, ending};
+use crate::protocol::calls::{Requests, ending};
 use crate::protocol::deadline::NEVER;
 use crate::protocol::jobs::{Job, Report};
 use crate::protocol::panics::reason_of;
@@ -77,8 +78,7 @@ async fn run<S: Storage, T: Transport, D: FailureDetector, C: Clock>(
     let Parts { storage, mut transport, detector, clock } = parts;
     let node = config.node;
     let clock = Rc::new(clock);
-    let watched = clock.clone();
-    let stopwatch = Box::new(move || watched.now());
+    let stopwatch = Box::new(stopwatch(clock.clone()));
     let now = || clock.now();
     let pacer = Pacer::new(&now, (config.heartbeat_interval / SLICES_PER_HEARTBEAT).into());
     let mut protocol =
@@ -92,7 +92,7 @@ async fn run<S: Storage, T: Transport, D: FailureDetector, C: Clock>(
         jobs: Vec::new(),
         waiting_jobs: VecDeque::new(),
         timer: None,
-        requests: Vec::new(),
+        requests: Requests::default(),
     };
     let turn = |context: &mut Context<'_>| {
         let polled =
@@ -118,6 +118,18 @@ async fn run<S: Storage, T: Transport, D: FailureDetector, C: Clock>(
     ending(&reason)
 }
 
+/// Reads the time no more often than the coarse clock advances.
+fn stopwatch(clock: Rc<impl Clock>) -> impl Fn() -> Time {
+    let last = Cell::new((clock.coarse(), clock.now()));
+    move || {
+        let coarse = clock.coarse();
+        if coarse != last.get().0 {
+            last.set((coarse, clock.now()));
+        }
+        last.get().1
+    }
+}
+
 struct Turns<'a, S, T, C> {
     storage: &'a S,
     transport: &'a mut T,
@@ -129,7 +141,7 @@ struct Turns<'a, S, T, C> {
     /// Set anew only for an earlier deadline: a turn too many is cheaper than a timer for each turn.
     timer: Option<(Time, Task<'a, ()>)>,
     /// Empty between turns, and kept for its capacity.
-    requests: Vec<Request>,
+    requests: Requests,
 }
 
 struct Running<'a> {
@@ -158,7 +170,7 @@ impl<S: Storage, T: Transport, C: Clock> Turns<'_, S, T, C> {
             protocol.begin_turn(self.clock.now(), self.clock.wall());
         }
         has_more |= self.poll_transport(context, protocol);
-        self.requests.drain(..).for_each(|request| protocol.request(request));
+        protocol.take_requests(&mut self.requests);
         protocol.finish_turn(self.storage.is_full());
         protocol.send_frames(|address, frame| self.transport.send(address, frame));
         if protocol.has_stopped() {

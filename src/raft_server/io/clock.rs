@@ -35,6 +35,10 @@ impl Clock for SystemClock {
         Time(read(ClockId::Boottime))
     }
 
+    fn coarse(&self) -> Time {
+        Time(read(ClockId::MonotonicCoarse))
+    }
+
     fn wall(&self) -> WallTime {
         WallTime(read(ClockId::Realtime))
     }

@@ -7,6 +7,12 @@ pub trait Clock: 'static {
     /// The monotonic time. For leases it must also count while the machine is suspended.
     fn now(&self) -> Time;
 
+    /// A monotonic time that is cheap to read, and may advance in steps of some milliseconds. The host reads it after
+    /// each command, and reads [`now`](Self::now) only if it has changed.
+    fn coarse(&self) -> Time {
+        self.now()
+    }
+
     /// The date. It only stamps entries, so it may be wrong or jump.
     fn wall(&self) -> WallTime;
 

@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::cell::OnceCell;
+use std::ops::Range;
 use std::rc::Rc;
 
 use futures_channel::mpsc;
@@ -20,8 +21,43 @@ use crate::api::status::Status;
 /// Takes a call's answer. It runs within a turn, so it may only store the answer and wake somebody.
 pub(crate) type Done<T> = Box<dyn FnOnce(Result<T, Error>)>;
 
-/// Takes a command's output, out of an `Option` of the state machine's `Output`.
-pub(crate) type OutputDone = Box<dyn FnOnce(Result<&mut dyn Any, Error>)>;
+/// Takes a command's output, out of an `Option` of the state machine's `Output`, under the rule of [`Done`].
+pub(crate) trait OutputSlot {
+    fn fill(&self, output: Result<&mut dyn Any, Error>);
+}
+
+/// The duty to fill a slot once. The caller shares the slot, which saves each command the allocation of a callback.
+pub(crate) struct OutputDone(Option<Rc<dyn OutputSlot>>);
+
+impl OutputDone {
+    #[inline]
+    pub(crate) fn new(slot: Rc<dyn OutputSlot>) -> Self {
+        Self(Some(slot))
+    }
+
+    #[inline]
+    pub(crate) fn give(mut self, output: Result<&mut dyn Any, Error>) {
+        self.0.take().expect("only this and the drop take it").fill(output);
+    }
+}
+
+/// The host's future was dropped, or has panicked.
+impl Drop for OutputDone {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some(slot) = self.0.take() {
+            slot.fill(Err(Error::Unknown(Reason::Stopped)));
+        }
+    }
+}
+
+/// The calls of one turn.
+#[derive(Default)]
+pub(crate) struct Requests {
+    pub list: Vec<Request>,
+    /// Their commands, one after the other. A caller's vector is freed at once, so its next command reuses that memory.
+    pub commands: Vec<u8>,
+}
 
 /// A call to a host.
 pub(crate) enum Request {
@@ -43,15 +79,15 @@ pub(crate) struct Start {
 
 /// A call to one server.
 pub(crate) enum Call {
-    /// A command, answered with its output.
-    Submit(Vec<u8>, OutputDone),
+    /// A command in [`Requests::commands`], answered with its output.
+    Submit(Range<usize>, OutputDone),
     /// A command, answered once its place in the order is certain.
-    Enqueue(Vec<u8>, Done<()>),
+    Enqueue(Range<usize>, Done<()>),
     Barrier(Done<()>),
     /// A barrier without a timeout.
     Ready(Done<()>),
     /// A change, and the members that it expects, if any.
-    Change(Change, Option<Box<Members>>, Done<()>),
+    Change(Box<Change>, Option<Box<Members>>, Done<()>),
     Export(Export),
     Metrics(Done<Metrics>),
     Subscribe(mpsc::Sender<Event>),
@@ -88,7 +124,7 @@ impl Request {
 impl Call {
     pub(crate) fn fail(self, error: Error) {
         match self {
-            Self::Submit(_, done) => done(Err(error)),
+            Self::Submit(_, done) => done.give(Err(error)),
             Self::Metrics(done) => done(Err(error)),
             Self::Subscribe(_) => {}
             Self::Status(done) => done(Err(error)),

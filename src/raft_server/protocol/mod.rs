@@ -32,7 +32,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use sunstar_base::{GroupId, Micros, Time, WallTime};
 
 use self::assembly::Assembly;
-use self::calls::{Done, Request};
+use self::calls::{Done, Request, Requests};
 use self::context::{AddressRule, Context, Stopwatch};
 use self::deadline::NEVER;
 use self::frame::{Frame, Note, Piece, Sender, Word};
@@ -50,6 +50,9 @@ const RUMOURS_MAX: usize = 1 << 16;
 
 /// Election timeouts without a further piece, after which an incomplete note is given up.
 const ASSEMBLY_TIMEOUTS: u64 = 30;
+
+/// The room for a turn's commands that is kept after a burst.
+const KEPT_COMMAND_BYTES: usize = 1 << 20;
 
 /// All groups of one host.
 pub(crate) struct Protocol {
@@ -91,11 +94,17 @@ impl Protocol {
         (self.context.outbox.now, self.context.outbox.pulse.date) = (now, wall);
     }
 
-    pub(crate) fn request(&mut self, request: Request) {
+    pub(crate) fn take_requests(&mut self, Requests { list, commands }: &mut Requests) {
+        list.drain(..).for_each(|request| self.request(request, commands));
+        commands.clear();
+        commands.shrink_to(KEPT_COMMAND_BYTES);
+    }
+
+    fn request(&mut self, request: Request, commands: &[u8]) {
         match request {
             Request::Call(id, call) => match self.groups.get_mut(&id) {
                 Some(group) => {
-                    group.call(&mut self.context, call);
+                    group.call(&mut self.context, call, commands);
                     self.touched.insert(id);
                 }
                 None => call.fail(Error::Rejected(Reason::Stopped)),

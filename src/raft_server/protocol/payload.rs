@@ -52,6 +52,10 @@ impl Draft {
         self.0[0] == COMMANDS
     }
 
+    pub(super) fn reserve(&mut self, bytes: usize) {
+        self.0.reserve(bytes);
+    }
+
     pub(super) fn push(&mut self, command: &[u8]) {
         self.0.put_bytes(command);
     }

@@ -17,7 +17,6 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{Bytes, Index, Micros, Term, Time};
 
-use crate::api::config::COMMAND_BYTES_MAX;
 use crate::api::error::{Error, Reason};
 use crate::protocol::calls::{Done, OutputDone};
 use crate::protocol::context::Context;
@@ -56,6 +55,8 @@ pub(super) struct Commands {
     /// The cost of all batches, and the bytes of those in `sent`.
     bytes: usize,
     sent_bytes: usize,
+    /// The bytes and the commands of the last batch sent. The next one is likely to need as much room.
+    last_size: (usize, usize),
     /// After a refusal, nothing is sent before then.
     held_until: Time,
     /// No batch times out before then.
@@ -95,6 +96,7 @@ impl Commands {
             overtaken: 0,
             bytes: 0,
             sent_bytes: 0,
+            last_size: (0, 0),
             held_until: Time(0),
             expires_at: NEVER,
         }
@@ -117,10 +119,6 @@ impl Commands {
     }
 
     pub(super) fn push(&mut self, context: &Context, command: &[u8], reply: Reply) {
-        if command.len() > COMMAND_BYTES_MAX {
-            let reason = Reason::TooLarge { bytes: command.len(), max: COMMAND_BYTES_MAX };
-            return reply.fail(Error::Rejected(reason));
-        }
         // A command shares its batch's deadline, which must be nearly its own.
         let earliest = context.request_deadline() - Micros(context.request_timeout.0 / 128);
         let takes = |batch: &Batch| {
@@ -131,7 +129,10 @@ impl Commands {
         let batch = if let Some(last) = self.queued.last_entry().filter(|last| takes(last.get())) {
             last.into_mut()
         } else {
-            let batch = self.begin_batch(context, Draft::of_commands());
+            let mut batch = self.begin_batch(context, Draft::of_commands());
+            let (bytes, count) = std::mem::take(&mut self.last_size);
+            batch.draft.reserve(bytes);
+            batch.replies.reserve(count);
             self.queued.entry(batch.number).or_insert(batch)
         };
         self.bytes -= batch.cost();
@@ -166,6 +167,7 @@ impl Commands {
     pub(super) fn send(&mut self, lane: u16, term: Term) -> (u64, Bytes) {
         let (_, mut batch) = self.queued.pop_first().expect("`next_draft` has found one");
         self.attempts += 1;
+        self.last_size = (batch.draft.len().min(BATCH_BYTES), batch.replies.len());
         let ticket = Ticket { origin: self.origin, attempt: self.attempts };
         let payload = Bytes::copy_of(batch.draft.stamped(ticket));
         self.sent_bytes += payload.len();
@@ -352,7 +354,7 @@ impl Reply {
 
     pub(super) fn fail(self, error: Error) {
         match self {
-            Self::Output(done) => done(Err(error)),
+            Self::Output(done) => done.give(Err(error)),
             Self::Place(done) | Self::Change(done) => done(Err(error)),
             Self::Given => {}
         }

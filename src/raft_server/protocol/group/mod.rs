@@ -53,7 +53,7 @@ use super::machine::Machine;
 use super::payload::Draft;
 use super::peers::PeerEvent;
 use super::roster::Change;
-use crate::api::config::{LANES_MAX, Origin};
+use crate::api::config::{COMMAND_BYTES_MAX, LANES_MAX, Origin};
 use crate::api::error::{ConfigError, Error, Reason};
 use crate::api::members::{Address, Members};
 use crate::api::metrics::Metrics;
@@ -169,14 +169,18 @@ impl Group {
         }
     }
 
-    pub(super) fn call(&mut self, context: &mut Context, call: Call) {
+    pub(super) fn call(&mut self, context: &mut Context, call: Call, bytes: &[u8]) {
         if let Err(reason) = self.admit(context, &call) {
             return call.fail(Error::Rejected(reason));
         }
         let Desk { commands, reads, .. } = &mut self.desk;
         match call {
-            Call::Submit(command, done) => commands.push(context, &command, Reply::Output(done)),
-            Call::Enqueue(command, done) => commands.push(context, &command, Reply::Place(done)),
+            Call::Submit(command, done) => {
+                commands.push(context, &bytes[command], Reply::Output(done))
+            }
+            Call::Enqueue(command, done) => {
+                commands.push(context, &bytes[command], Reply::Place(done))
+            }
             Call::Change(change, expected, done) => {
                 commands.push_change(context, Draft::of_change(&change, expected.as_deref()), done);
             }
@@ -234,10 +238,15 @@ impl Group {
             (Stage::Running(replica), _) if replica.steering.is_removed() => {
                 return Err(Reason::NotAMember);
             }
-            (Stage::Running(replica), Call::Change(Change::Leader(_, node), ..)) => {
-                replica.check_may_lead(context, *node)?;
+            (Stage::Running(replica), Call::Change(change, ..))
+                if let Change::Leader(_, node) = **change =>
+            {
+                replica.check_may_lead(context, node)?;
             }
             _ => {}
+        }
+        if bytes > COMMAND_BYTES_MAX {
+            return Err(Reason::TooLarge { bytes, max: COMMAND_BYTES_MAX });
         }
         // A command that is larger than the limit passes alone: it could never pass otherwise.
         let pending = self.desk.commands.bytes() + self.desk.reads.bytes();
