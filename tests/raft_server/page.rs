@@ -149,7 +149,7 @@ mod calls {
             // That field exists only if another package of the build asks for the feature.
             count += usize::from(field != "tls");
         }
-        assert_eq!(count, 9);
+        assert_eq!(count, 10);
     }
 
     pub(super) fn new_members(count: u64) -> Members {

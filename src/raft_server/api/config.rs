@@ -34,6 +34,9 @@ pub struct HostConfig {
     /// Bytes of log after which snapshots are taken, shared evenly by the host's groups: 64 MiB. A group also waits
     /// until its log is as large as its last snapshot.
     pub log_bytes: u64,
+    /// Bytes of log that a leader with a machine on disk keeps in memory while a member fetches its snapshot: 1 GiB. If
+    /// more is written meanwhile, that member needs another snapshot.
+    pub catch_up_bytes_max: u64,
     /// Bytes of unanswered calls of one group, past which it rejects further ones: 64 MiB.
     pub pending_bytes_max: usize,
 }
@@ -49,6 +52,7 @@ impl HostConfig {
             request_timeout: Duration::from_secs(10),
             lease: None,
             log_bytes: 64 << 20,
+            catch_up_bytes_max: 1 << 30,
             pending_bytes_max: 64 << 20,
         }
     }

@@ -71,6 +71,7 @@ impl Table {
                         (request.session, request.sequence),
                         Some(output.encode().into()),
                     );
+                    self.close_if_greedy(request.session);
                     SessionReply::Output(output)
                 }
                 Err(error) => SessionReply::Refused(error),
@@ -105,6 +106,16 @@ impl Table {
             .get(&(session, sequence))
             .map(|bytes| O::decode(bytes).ok_or(SessionError::Unreadable))
             .transpose()
+    }
+
+    /// A session that holds half of a full table expires before the others do.
+    fn close_if_greedy(&mut self, session: Session) {
+        let outputs = || self.outputs.range((session, 0)..=(session, u64::MAX));
+        if self.bytes > BYTES_MAX
+            && outputs().map(|(_, output)| output.len()).sum::<usize>() > BYTES_MAX / 2
+        {
+            self.close(session);
+        }
     }
 
     fn close(&mut self, session: Session) {

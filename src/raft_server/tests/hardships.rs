@@ -220,6 +220,7 @@ fn a_full_follower_keeps_its_reserve_for_elections() {
         cluster.crash(N1);
         cluster.sleep(5 * SECOND).await;
         assert_eq!(status(&cluster, N3).await.leader(), Some(N2));
+        assert!(matches!(rejection(cluster.server(N2).await.submit("x").await), Reason::DiskFull));
     });
 }
 

@@ -99,6 +99,25 @@ fn a_joiner_gets_one_snapshot_however_long_each_step_takes() {
 }
 
 #[test]
+fn a_leader_keeps_no_more_log_for_a_joiner_than_it_may() {
+    let mut config = ClusterConfig::new(1, 1);
+    config.host.catch_up_bytes_max = 4 << 20;
+    let cluster = disk_cluster(config);
+    cluster.block_on(async {
+        fill(&cluster, N1).await;
+        let joiner = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N1)]));
+        device(&cluster, joiner).await.hanging.set("write");
+        for _ in 0..12 {
+            cluster.sleep(SECOND).await;
+            cluster.server(N1).await.submit(vec![0; 1 << 20]).await.unwrap();
+            assert!(metrics(&cluster, N1).await.log_bytes < 6 << 20);
+        }
+        device(&cluster, joiner).await.hanging.take();
+        assert_eq!(length(&cluster, joiner).await, 600);
+    });
+}
+
+#[test]
 fn a_snapshot_that_fails_is_dropped_and_tried_again() {
     for step in ["take", "read", "receive", "write"] {
         on_disks(async |cluster| {

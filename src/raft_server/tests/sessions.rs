@@ -148,5 +148,11 @@ fn the_session_that_was_idle_longest_makes_room() {
                 "{at}"
             );
         }
+        let greedy = server.open_session(60 * SECOND).await.unwrap();
+        for (sequence, is_known) in [(1, true), (2, true), (3, false)] {
+            let request = greedy.request(sequence).with_oldest_pending(1);
+            assert_eq!(server.submit_once(request, "").await.unwrap().is_ok(), is_known);
+        }
+        assert!(server.submit_once(requests[0], "").await.unwrap().is_ok());
     });
 }

@@ -33,7 +33,10 @@ impl Replica {
     /// Whether commands are refused, because this host's disk is full, or no majority has room.
     pub(super) fn lacks_space(&self, context: &Context) -> bool {
         let voters = &self.lanes[0].raft.configuration().voters;
-        let is_full = |node: &&NodeId| context.peers.health(**node).is_some_and(|it| it.is_full);
-        context.journal.is_full() || 2 * voters.iter().filter(is_full).count() >= voters.len()
+        let is_full = |node: NodeId| context.peers.health(node).is_some_and(|it| it.is_full);
+        let with_room =
+            voters.iter().filter(|&&node| self.reaches(context, node) && !is_full(node));
+        context.journal.is_full()
+            || voters.iter().copied().any(is_full) && 2 * with_room.count() <= voters.len()
     }
 }

@@ -50,6 +50,11 @@ impl Replica {
         context: &Context,
         Lane { log, raft, .. }: &Lane,
     ) -> Option<Index> {
+        // A state on disk may be far larger than the memory.
+        let limit = self
+            .machine
+            .stored()
+            .map_or(u64::MAX, |_| context.config.catch_up_bytes_max / self.lanes.len() as u64);
         let is_worth_it = |laggard: &Laggard| {
             let state = self
                 .snapshots
@@ -57,7 +62,7 @@ impl Replica {
                 .bytes
                 .max(laggard.chunks.saturating_mul(CHUNK_BYTES_MAX as u64));
             let most = state.saturating_add(context.config.log_bytes).saturating_mul(KEPT_RATIO);
-            raft.entries_bytes() as u64 <= most.max(KEPT_BYTES_MIN)
+            raft.entries_bytes() as u64 <= most.max(KEPT_BYTES_MIN).min(limit)
         };
         let needed = |node| {
             let sent = self.snapshots.sendings.get(&node).map(|it| it.cut.lanes[log].index);
