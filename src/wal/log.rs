@@ -505,9 +505,9 @@ impl Log {
         number
     }
 
-    /// No segment is ready, but one was given up since the last batch: says so, in the block that
-    /// every segment keeps for this, lest a full disk be final.
-    fn tell_release(&mut self, writes: &mut Vec<Write>) {
+    /// Writes a batch without records if a segment was given up since the last batch, which makes that segment a spare.
+    /// Every segment keeps a block for this, lest a full disk be final.
+    pub fn tell_release(&mut self, writes: &mut Vec<Write>) {
         if self.pool.has_untold_release(self.window.issued()) && self.room() >= BLOCK {
             self.issue(Vec::with_capacity(BLOCK), &[], writes);
         }

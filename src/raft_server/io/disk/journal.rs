@@ -75,10 +75,6 @@ impl Journal {
         let mut spares = Spares::start(marker, options)?;
         if is_new {
             spares.make_first(&mut wal, &directory).await?;
-        } else if !wal.has_spare() {
-            // The host must know of a full disk before it stores a command, or each start would use up more of the reserve.
-            // An error was logged, and returns when a write needs the file.
-            _ = spares.demand(&mut wal, &directory).await;
         }
         let end_mark = end_mark.map(|file| EndMarkWriter::start(file, &directory)).transpose()?;
         let mut journal = Self {
@@ -93,6 +89,14 @@ impl Journal {
             has_retirements: false,
             health: Ok(()),
         };
+        if !journal.wal.has_spare() {
+            journal.reclaim(&directory).await?;
+        }
+        if !journal.wal.has_spare() {
+            // The host must know of a full disk before it stores a command, or each start would use up more of the reserve.
+            // An error was logged, and returns when a write needs the file.
+            _ = journal.spares.demand(&mut journal.wal, &directory).await;
+        }
         journal.publish_room(&directory);
         journal.mark_end()?;
         Ok(journal)
@@ -145,6 +149,9 @@ impl Journal {
                 Event::Timer => self.rest(&directory).await,
                 Event::Review => self.spares.replenish(&mut self.wal, &directory),
                 Event::Snapshot(outcome) => {
+                    if self.health.is_ok() && matches!(outcome, Outcome::NoRoom(_)) {
+                        self.health = self.reclaim(&directory).await;
+                    }
                     self.spares.note_snapshot(&mut self.wal, &directory, outcome);
                 }
             }
@@ -185,6 +192,13 @@ impl Journal {
         }
         self.flush(directory, reply).await?;
         self.mark_end()
+    }
+
+    /// Makes spares of the segments that were given up. After a start, none of them is one until a batch is written.
+    async fn reclaim(&mut self, directory: &Arc<Directory>) -> Result<(), StorageError> {
+        let mut writes = Vec::new();
+        self.wal.tell_release(&mut writes);
+        self.perform(directory, writes).await
     }
 
     fn publish_room(&self, directory: &Directory) {

@@ -25,11 +25,14 @@ async fn open(path: &Path) -> DiskStorage {
 /// Returns a storage that has just begun the second of its two segments, and its records.
 async fn fill(path: &Path) -> (DiskStorage, Vec<Record>) {
     let storage = open(path).await;
+    // A log in service makes one spare or two, depending on the disk's speed. A start makes exactly one.
+    fs::write(path.join(BALLAST), "").expect("a file");
     write(&storage, GROUP, [RESET]).await;
     close(storage).await;
+    fs::remove_file(path.join(BALLAST)).expect("it exists");
     let storage = open(path).await;
     fs::write(path.join(BALLAST), "").expect("a file");
-    assert!(!storage.is_full());
+    assert_eq!((count_segments(path), storage.is_full()), (2, false));
     let entries = (1..=3).map(|index| entry(1, index, 15_000));
     write(&storage, GROUP, entries.clone()).await;
     until(|| storage.is_full()).await;
@@ -53,12 +56,15 @@ fn a_full_disk_takes_votes_opens_again_and_heals_while_it_is_idle() {
 }
 
 #[test]
-fn a_trim_ends_a_full_disk() {
+fn a_trim_ends_a_full_disk_also_for_the_next_start() {
     let directory = temporary();
     run(async {
         let (storage, _) = fill(directory.path()).await;
         write(&storage, GROUP, [Record::Trim(Index(3))]).await;
         until(|| !storage.is_full()).await;
+        close(storage).await;
+        let storage = open(directory.path()).await;
+        assert!(!storage.is_full());
         close(storage).await;
     });
 }
