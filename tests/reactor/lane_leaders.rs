@@ -1,8 +1,10 @@
-//! An administrator chooses the leader of a lane.
+//! Who leads a lane: an administrator's choice, and what broken links leave.
 
-use sunstar::base::{ClusterVersion, GroupId, NodeId};
+use sunstar::base::{ClusterVersion, GroupId, NodeId, Slot};
 use sunstar::reactor::{GroupOperation, Input, PlacementOperation};
+use sunstar::wire::client::{OperationKind, Outcome};
 
+use super::client::Client;
 use super::cluster::Cluster;
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
@@ -32,4 +34,53 @@ fn stays_in(newest: ClusterVersion) -> bool {
 fn the_choice_lasts_from_cluster_version_6_on() {
     assert!(stays_in(ClusterVersion::SIXTH));
     assert!(!stays_in(ClusterVersion::FIFTH), "older programs would refuse the change of the map");
+}
+
+/// Breaks links among nodes that lead a lane each. Returns the leaders once the group takes writes again, ascending.
+fn leaders_without(nodes: u8, links: &[(u64, u64)]) -> Vec<u64> {
+    let (group, mut cluster) = (GroupId(2), Cluster::new(nodes.into(), 1, 1 << 20, 7));
+    let leaders = |cluster: &Cluster| {
+        let leaders = (0..nodes).filter_map(|lane| cluster.leader(group.with_lane(lane.into())));
+        let mut leaders: Vec<_> = leaders.map(|it| it.0).collect();
+        leaders.sort_unstable();
+        leaders
+    };
+    let (replicas, (replace_after_s, balance, paused, leader_zone)) =
+        (Some(nodes), Default::default());
+    let policy =
+        PlacementOperation::Policy { replicas, replace_after_s, balance, paused, leader_zone };
+    cluster.governed(NODES[0], &policy);
+    cluster.governed(NODES[0], &PlacementOperation::Join { groups: 1, lanes: nodes.into() });
+    (0..1_000).for_each(|_| cluster.round());
+    cluster.run_until(5_000, |it| leaders(it).into_iter().eq(1..=nodes.into()) && it.is_settled());
+    let map = cluster.map_of(NODES[0]);
+    let is_owned = |key: &String| map.group_of(Slot::of_key(key.as_bytes())) == group;
+    let key = (0..100).map(|at| format!("k{at}")).find(is_owned).expect("half of all keys");
+    let mut client = Client::open(&mut cluster, 1, group);
+    for (from, to) in links.iter().flat_map(|&(one, other)| [(one, other), (other, one)]) {
+        cluster.cuts.insert((NodeId(from), NodeId(to)));
+        cluster.step(NodeId(from), Input::NodeDown { node: NodeId(to) });
+    }
+    (0..500).for_each(|_| cluster.round());
+    let settled = leaders(&cluster);
+    client.sequence += 1;
+    let frame = client.frame(OperationKind::Put, &key, b"value");
+    let connection = client.send(&mut cluster, NodeId(settled[0]), &frame);
+    let outcome = Client::answer(&mut cluster, connection, 500).map(|reply| reply.outcome);
+    assert_eq!(outcome, Some(Outcome::Ok), "led by {settled:?}");
+    for _ in 0..1_000 {
+        cluster.round();
+        assert_eq!(leaders(&cluster), settled);
+    }
+    settled
+}
+
+#[test]
+fn lanes_gather_on_one_voter_if_every_voter_has_a_broken_link() {
+    assert_eq!(leaders_without(5, &[(1, 2), (3, 4), (5, 1)]), [2; 5]);
+}
+
+#[test]
+fn lanes_of_three_voters_go_to_the_one_that_reaches_both_others() {
+    assert_eq!(leaders_without(3, &[(1, 2)]), [3; 3]);
 }

@@ -1,15 +1,13 @@
 //! Groups with several leaders while two of their members do not reach each other.
 //!
-//! A node merges only what it receives from every lane. If two leaders lose the link between them, each lane still commits
-//! through the third member, so Raft sees nothing wrong, but neither leader can answer a client. So a member that misses
-//! another says so to the rest, and hands its lanes to one that misses nobody. When a node is really down all the others
-//! miss it, and leaders stay where they are.
+//! A member that misses other voters names them to the rest. From these reports [`Connectivity`] chooses who leads.
 //!
 //! A replica of any group also reports itself unfit to lead while it applies its log after a start.
 //! Its leader sees only that its log is complete, and would hand over to one that cannot answer for
 //! a long time.
 
 use sunstar_base::{NodeId, Time};
+use sunstar_merge::Connectivity;
 use sunstar_placement::META;
 use sunstar_wire::movement::Message;
 
@@ -25,18 +23,28 @@ impl Replica {
         self.catching_up.behind(&self.raft) > 0 && !self.is_leader() && self.group != META
     }
 
-    /// A voter that reaches all others, once this replica has missed one for an election timeout.
-    /// By then the others would have reported it too, if that voter were down.
+    /// The voter that should lead this lane instead, because of the links that are broken here.
     pub(super) fn better_connected(&self, core: &Core, now: Time) -> Option<NodeId> {
-        self.leadership
-            .broken_links
-            .since
-            .filter(|&since| since + core.config.election_timeout <= now)?;
-        self.raft.successor(|node| {
-            core.peers.is_up(node)
-                && !self.leadership.broken_links.concern(node, core.config.election_timeout, now)
-                && !self.agreement.distrusts(node)
-        })
+        let (own, timeout) = (core.config.node, core.config.election_timeout);
+        let links = &self.leadership.broken_links;
+        let lasting = links.missed.iter().filter(|&(_, &since)| since + timeout <= now);
+        let missed: Vec<_> = lasting.map(|(&node, _)| node).collect();
+        let missed_by = |node| match links.report(node, timeout, now) {
+            _ if node == own => Some(&missed[..]),
+            // The member is unfit for another reason, or its older program names nobody.
+            Some([]) => None,
+            report => core.peers.is_up(node).then(|| report.unwrap_or_default()),
+        };
+        let connectivity = Connectivity { voters: &self.raft.configuration().voters, missed_by };
+        let may_lead = |node| {
+            !self.agreement.distrusts(node)
+                && missed_by(node).is_some_and(|its| !its.contains(&own))
+                && self.raft.successor(|it| it == node).is_some()
+        };
+        let best = connectivity.better_leader(own, may_lead)?;
+        // Lanes need not gather among voters that reach everyone, so the one that lacks least takes over.
+        let reaches_all = |node| may_lead(node) && connectivity.broken_links(node) == Some(0);
+        self.raft.successor(reaches_all).or(Some(best))
     }
 }
 
@@ -50,15 +58,17 @@ pub(super) fn tell_broken_links(host: &mut Host, now: Time) -> bool {
     let (core, mut any) = (&mut host.core, false);
     let node = core.config.node;
     for replica in host.replicas.iter_mut().filter(|replica| replica.is_here()) {
-        let mut voters = replica.raft.configuration().voters.iter();
-        let misses = watches_lanes
-            && core.map.has_lanes(replica.group)
-            && voters.any(|&voter| voter != node && !core.peers.is_up(voter));
-        let since = &mut replica.leadership.broken_links.since;
-        *since = misses.then(|| since.unwrap_or(now));
-        let is_unfit = misses || replica.is_catching_up();
+        let is_lane = watches_lanes && core.map.has_lanes(replica.group);
+        let voters = replica.raft.configuration().voters.iter().copied();
+        let down = voters.filter(|&voter| is_lane && voter != node && !core.peers.is_up(voter));
+        let is_slow = replica.is_catching_up();
+        let missed = &mut replica.leadership.broken_links.missed;
+        *missed = down.map(|voter| (voter, missed.get(&voter).copied().unwrap_or(now))).collect();
+        let is_unfit = is_slow || !missed.is_empty();
         if is_unfit && all_tell {
-            replica.tell_voters(core, replica.group, &Message::LinkBroken { node });
+            let named: Vec<_> = missed.keys().map(|voter| voter.0.to_le_bytes()).collect();
+            let missed = if is_slow { &[] } else { &named[..] };
+            replica.tell_voters(core, replica.group, &Message::LinkBroken { node, missed });
         }
         any |= is_unfit;
     }

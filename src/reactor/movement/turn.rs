@@ -183,7 +183,6 @@ impl Movement {
             return 0;
         }
         match message {
-            Message::LinkBroken { node } => host.replicas[i].leadership.link_broken(node, now),
             Message::DiskFull { node } => host.replicas[i].note_full(node, now),
             Message::DiskHasRoom { node } => _ = host.replicas[i].moves.full.remove(&node),
             message => {

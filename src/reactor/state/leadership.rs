@@ -1,5 +1,7 @@
 //! What a replica remembers of who leads, and of its attempts to hand over.
 
+use sunstar_base::collections::VecMap;
+use sunstar_base::limits::NODES_MAX;
 use sunstar_base::{Micros, NodeId, Time};
 use sunstar_raft::Raft;
 
@@ -92,37 +94,37 @@ impl Leadership {
         self.next_attempt_at = now + Micros(pause.0 << self.attempts.min(PAUSE_DOUBLINGS_MAX));
         self.attempts += 1;
     }
-
-    /// Notes that `node` says it is unfit to lead: it cannot reach another member, or is catching
-    /// up.
-    pub(crate) fn link_broken(&mut self, node: NodeId, now: Time) {
-        self.broken_links.tell(node, now);
-    }
 }
 
 pub(crate) fn review_interval(election_timeout: Micros) -> Micros {
     Micros(election_timeout.0 / LOOKS_PER_TIMEOUT)
 }
 
-/// Which members of a lane cannot reach another member.
+/// Which members cannot reach each other, or are otherwise unfit to lead.
 #[derive(Debug, Default)]
 pub(crate) struct BrokenLinks {
-    /// Since when this replica cannot reach some voter.
-    pub since: Option<Time>,
-    /// The other members that have reported a broken link, and when each last did. A report counts
-    /// for an election timeout, and is repeated four times as often.
-    told: Vec<(NodeId, Time)>,
+    /// The voters that this replica of a lane cannot reach, and since when.
+    pub missed: VecMap<NodeId, Time>,
+    /// When each other member last reported itself unfit, and whom it missed. A report counts for an election timeout, and
+    /// is repeated four times as often.
+    told: VecMap<NodeId, (Time, Vec<NodeId>)>,
 }
 
 impl BrokenLinks {
-    pub(super) fn tell(&mut self, node: NodeId, now: Time) {
-        self.told.retain(|(other, _)| *other != node);
-        self.told.push((node, now));
+    /// Takes the report of `node`.
+    pub(crate) fn tell(&mut self, node: NodeId, missed: &[[u8; 8]], now: Time) {
+        let missed = missed.iter().take(NODES_MAX).map(|&id| NodeId(u64::from_le_bytes(id)));
+        self.told.insert(node, (now, missed.collect()));
     }
 
-    /// Whether `node` has lately reported that it cannot reach a member, or catches up after its
-    /// start.
+    /// The voters that `node` misses, if it has lately reported itself unfit.
+    pub(crate) fn report(&self, node: NodeId, timeout: Micros, now: Time) -> Option<&[NodeId]> {
+        let (at, missed) = self.told.get(&node)?;
+        (now < *at + timeout).then_some(&missed[..])
+    }
+
+    /// Whether `node` has lately reported itself unfit to lead.
     pub(crate) fn concern(&self, node: NodeId, timeout: Micros, now: Time) -> bool {
-        self.told.iter().any(|&(other, at)| other == node && now < at + timeout)
+        self.report(node, timeout, now).is_some()
     }
 }

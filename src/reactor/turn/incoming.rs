@@ -4,7 +4,7 @@ use sunstar_base::{CoreId, GroupId, NodeId, PeerCore, Time};
 use sunstar_placement::META;
 use sunstar_raft as raft;
 use sunstar_wire::frame;
-use sunstar_wire::movement::parse_message;
+use sunstar_wire::movement::{Message, parse_message};
 use sunstar_wire::peer::{self, PeerMessage, StateMessage};
 
 use super::Reactor;
@@ -260,6 +260,9 @@ impl Reactor {
     ) -> usize {
         let Some(frame) = frame::scan_trusted(frame) else { return 0 };
         match (parse_message(&frame), self.host.position(group)) {
+            (Ok(Some(Message::LinkBroken { node, missed })), Some(i)) => {
+                self.host.replicas[i].leadership.broken_links.tell(node, missed, now);
+            }
             (Ok(Some(message)), Some(i)) if group == META => {
                 self.placement.told(&mut self.host, &mut self.movement, now, i, origin, &message);
             }

@@ -113,10 +113,13 @@ pub enum Message<'a> {
         /// The member.
         node: NodeId,
     },
-    /// To a lane's other voters: a member does not reach one of them.
+    /// To a group's other voters: a member does not reach some of them, or is otherwise unfit to lead.
     LinkBroken {
         /// The member.
         node: NodeId,
+        /// The IDs of the voters that it misses, little-endian. Empty if it is unfit for another reason, or runs an older
+        /// program.
+        missed: &'a [[u8; 8]],
     },
     /// To the group's other voters: a member has no room for entries but those that nobody can do without.
     DiskFull {
@@ -221,8 +224,9 @@ impl Message<'_> {
             Message::Refused { epoch, ref slots } => {
                 Fields { kind: Kind::Refused, epoch, gained: slots, ..none }
             }
-            Message::LinkBroken { node } => {
-                Fields { kind: Kind::LinkBroken, name: Index(node.0), ..none }
+            Message::LinkBroken { node, missed } => {
+                let data = missed.as_flattened();
+                Fields { kind: Kind::LinkBroken, name: Index(node.0), data, ..none }
             }
             Message::DiskHasRoom { node } => {
                 Fields { kind: Kind::DiskHasRoom, name: Index(node.0), ..none }
@@ -291,7 +295,9 @@ pub fn parse_message<'a>(frame: &Frame<'a>) -> Result<Option<Message<'a>>, WireE
             arriving: step.arriving(),
             leaving: step.leaving(),
         },
-        Kind::LinkBroken => Message::LinkBroken { node: NodeId(name.0) },
+        Kind::LinkBroken => {
+            Message::LinkBroken { node: NodeId(name.0), missed: data.as_chunks().0 }
+        }
         Kind::DiskHasRoom => Message::DiskHasRoom { node: NodeId(name.0) },
         Kind::DiskFull => Message::DiskFull { node: NodeId(name.0) },
         Kind::Census => Message::Census { round: next },
