@@ -16,7 +16,7 @@
 //!
 //! Source: Raft, sections 5.2 and 5.4.1.
 
-use sunstar_base::{Bytes, Index, NodeId, Term, Time};
+use sunstar_base::{Bytes, Index, Micros, NodeId, Term, Time};
 
 use super::lease::Hold;
 use super::life::is_life_mark;
@@ -307,6 +307,7 @@ impl Raft {
             durable_index: Index::ZERO,
             transfer: None,
             quiet: false,
+            grace: Micros(0),
             lease: Hold::default(),
             reads: ReadRounds::default(),
             witnesses: Witnesses::default(),

@@ -1,6 +1,6 @@
 //! A replica's roles, the state of each, and the way back to follower. `election` has the other transitions.
 
-use sunstar_base::{Index, NodeId, Term, Time};
+use sunstar_base::{Index, Micros, NodeId, Term, Time};
 
 use super::counting::Copies;
 use super::lease::Hold;
@@ -64,6 +64,8 @@ pub(super) struct Leader {
     /// Nothing to do and nothing to be said: no heartbeats, no deadline. Set at a tick only;
     /// whatever happens ends it (`Raft::wake`).
     pub(super) quiet: bool,
+    /// How much longer than an election timeout a quorum may be silent. Set by `Raft::allow_silence`.
+    pub(super) grace: Micros,
     /// Every other member, by node id.
     pub(super) peers: Vec<Progress>,
     /// This replica's own log is durable up to here, counting only what was appended in this term;

@@ -14,6 +14,16 @@ impl Raft {
         waiters.min(self.role_deadline())
     }
 
+    /// Leader: waits for a quorum's answers `grace` longer than an election timeout, if the failure detector finds a quorum
+    /// up. A host calls it before each tick, if its heartbeats may wait behind large messages.
+    #[doc(hidden)]
+    pub fn allow_silence(&mut self, grace: Micros) {
+        let is_allowed = grace.0 > 0 && self.has_live_quorum();
+        if let Role::Leader(leader) = &mut self.role {
+            leader.grace = if is_allowed { grace } else { Micros(0) };
+        }
+    }
+
     fn role_deadline(&self) -> Time {
         match &self.role {
             Role::Follower(follower) => {
@@ -102,7 +112,8 @@ fn lost_quorum_at(config: &RaftConfig, members: &Configuration, leader: &Leader)
         }
         leader.peer(node).map_or(Time::default(), |peer: &Progress| peer.heard_at)
     };
-    quorum::reached(members, heard_at).map_or(NEVER, |heard| heard + config.election_timeout)
+    quorum::reached(members, heard_at)
+        .map_or(NEVER, |heard| heard + config.election_timeout + leader.grace)
 }
 
 pub(super) const NEVER: Time = Time(u64::MAX);

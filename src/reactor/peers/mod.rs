@@ -4,6 +4,7 @@
 //! Owns [`Peers`]. Offers each node's liveness, incarnation, version and clock, and sends to it.
 //! `strangers` decides whom a large cluster leaves unwatched.
 
+mod bulk;
 mod strangers;
 
 use std::collections::BTreeSet;
@@ -19,9 +20,9 @@ use sunstar_wire::peer::{PeerBatchBuilder, PeerBody, PeerClock, Versions};
 use crate::convert;
 use crate::effects::{Effects, PeerSend};
 
-/// Bytes of messages after which a batch is closed and the next begun: far below the frame limit,
-/// so that one more largest entry still fits.
-const BATCH_BYTES: usize = 4 << 20;
+/// Bytes of messages after which a batch is closed and the next begun. One more largest entry still fits the frame. The
+/// receiver hears nothing until a frame is whole, so a larger one would be a long silence on a slow link.
+const BATCH_BYTES: usize = 512 << 10;
 
 /// What the failure detector says of a node that is up.
 #[derive(Clone, Copy, Debug)]
@@ -64,6 +65,8 @@ pub(crate) struct Peers {
     /// What is known of the clocks of nodes that are up.
     clocks: VecMap<NodeId, NodeClock>,
     batches: VecMap<PeerCore, Outgoing>,
+    /// The large batches that may still be on their way.
+    pub bulk: bulk::Bulk,
     strangers: Strangers,
     /// This hub has sent a shard map in this turn. The builders are then dropped, since each would
     /// keep a buffer the size of a map.
@@ -236,6 +239,14 @@ impl Peers {
             outgoing.builder.push(group, term, body);
             true
         })
+    }
+
+    /// Ends the frame of the messages just queued for `group`, so that the receiver need not wait for later ones.
+    pub(crate) fn end_frame(&mut self, to: NodeId, group: GroupId) {
+        let (versions, users_version) = (self.versions, self.users_version);
+        if let Some(outgoing) = self.outgoing(to, group).filter(|it| !it.builder.is_empty()) {
+            outgoing.close_frame(versions, users_version);
+        }
     }
 
     /// Queues a message of no group, if the node is up. The core's number is taken modulo that node's cores.

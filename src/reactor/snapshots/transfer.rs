@@ -68,7 +68,8 @@ impl Replica {
         core.retention.keep_for(self.group, to, place.0.index);
         let stream = core.snapshot_of(self, place);
         let name = (core.next_number(), self.raft.term());
-        core.snapshots.sendings.begin(now, (self.group, to), name, stream);
+        let timeout = core.config.election_timeout;
+        core.snapshots.sendings.begin(now, (self.group, to), name, stream, timeout);
     }
 
     /// Takes a follower's acknowledgement of pieces, or its word that it has given up.

@@ -201,8 +201,11 @@ impl Reactor {
         self.users.review(&mut self.host, &mut self.administration, now, effects);
         let core = &mut self.host.core;
         core.broker.review(&mut core.peers, &core.map, now, effects);
-        core.snapshots.send(&mut core.peers);
+        core.snapshots.send(now, &mut core.peers);
         core.peers.take(effects);
+        for send in &effects.peer_sends {
+            core.peers.bulk.sent(now, send.bytes.len() as u64, core.config.election_timeout);
+        }
         core.outbox.take(core.broker.undelivered(now), effects);
         effects.core_sends.append(&mut core.forwards);
         self.administration.take(effects);
@@ -285,6 +288,9 @@ impl Reactor {
             // A timer is not moved when a deadline moves away, only when it is reached: most are
             // pushed back by every heartbeat.
             if self.host.replicas[i].raft.deadline() <= now {
+                let Host { core, replicas, .. } = &mut self.host;
+                let grace = core.peers.bulk.grace(now, core.config.election_timeout);
+                replicas[i].raft.allow_silence(grace);
                 self.host.step_raft(now, i, raft::Input::Tick);
                 let next = self.host.replicas[i].raft.deadline();
                 assert!(next > now, "a tick moves the deadline on: {next:?} at {now:?}");

@@ -48,6 +48,13 @@ impl Cluster {
     }
 
     fn fly(&mut self, from: PeerCore, to: PeerCore, bytes: &[u8]) {
+        if let Some(speed) = self.link_bytes_per_ms {
+            let free_at = self.link_free_at.entry((from.node, to.node)).or_default();
+            return for_each_frame(bytes, |frame| {
+                *free_at = self.now.max(*free_at) + Micros(frame.len() as u64 * 1_000 / speed);
+                self.network.push(Flight { due: *free_at, from, to, bytes: frame.to_vec() });
+            });
+        }
         let chance = self.random.u32(0..100);
         let Faults { lost_percent, doubled_percent, .. } = self.faults;
         let copies = match chance {

@@ -74,8 +74,8 @@ impl Snapshots {
     }
 
     /// Sends this turn's pieces to followers.
-    pub(crate) fn send(&mut self, peers: &mut Peers) {
-        self.sendings.send(peers);
+    pub(crate) fn send(&mut self, now: Time, peers: &mut Peers) {
+        self.sendings.send(now, peers);
     }
 
     /// Marks the pieces in flight to `node` for resending, because they may be lost.

@@ -3,7 +3,7 @@
 //! ```text
 //!              acknowledged           sent       produced
 //!   gone ──────┤ kept: on their way ──┤ to go again ┤ ─ still in the stream ─▶
-//!              └──────────────── WINDOW_BYTES ──────┘
+//!              └─────────────────── window ─────────┘
 //! ```
 //!
 //! Pieces are kept until the follower has them, so that a transfer survives its link: pieces that
@@ -13,14 +13,16 @@
 //! these limits asks again by itself.
 //!
 //! A turn sends a piece or two, whatever the number of transfers. A node that does not answer is
-//! sent no more than a window, because Raft's messages wait behind those pieces on the same link.
+//! sent no more than a window, because Raft's messages wait behind those pieces on the same link. The
+//! [`Window`] follows the link's speed, and the size of the pieces follows the window.
 
 use std::collections::VecDeque;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
 use sunstar_kv::Machine;
+use sunstar_raft::hosting::Window;
 use sunstar_wire::peer::PeerBody;
 
 use super::stream::{PIECE_BYTES, SnapshotStream};
@@ -36,7 +38,10 @@ const TURN_BYTES: usize = PIECE_BYTES;
 
 /// How many bytes one node may leave unacknowledged. Beyond that it is sent only one piece of each
 /// transfer.
-const WINDOW_BYTES: u64 = 4 * PIECE_BYTES as u64;
+const WINDOW_BYTES: RangeInclusive<u64> = 32 << 10..=4 * PIECE_BYTES as u64;
+
+/// The fewest pieces that fill a window, so that the link is busy while one is acknowledged.
+const WINDOW_PIECES_MIN: usize = 4;
 
 /// The silence after which pieces are sent again: the follower has lost them, or the link its
 /// answer.
@@ -61,12 +66,24 @@ struct Piece {
     offset: u64,
     bytes: Vec<u8>,
     last: bool,
+    /// When the piece first left, and the bytes then in flight to its node, its own included.
+    sent_at: Time,
+    in_flight: u64,
 }
 
 impl Piece {
     fn end(&self) -> u64 {
         self.offset + self.bytes.len() as u64
     }
+}
+
+/// What the link to one node can take now.
+#[derive(Clone, Copy)]
+struct Link {
+    /// Bytes of all transfers that the node has not acknowledged.
+    unacknowledged: u64,
+    window_bytes: u64,
+    piece_bytes_max: usize,
 }
 
 /// A snapshot on its way to one follower. Ends with the term of the leader that sends it.
@@ -102,21 +119,21 @@ impl Sending {
         self.produced - self.acknowledged()
     }
 
-    /// Whether there is a piece to send now, while `unacknowledged` bytes are in flight to the node
-    /// in all.
-    fn has_piece(&self, unacknowledged: u64) -> bool {
-        let may = unacknowledged < WINDOW_BYTES || self.pieces.is_empty();
+    /// Whether there is a piece to send now.
+    fn has_piece(&self, link: Link) -> bool {
+        let may = link.unacknowledged < link.window_bytes || self.pieces.is_empty();
         self.sent < self.pieces.len() || !self.ended && may
     }
 
     /// The next piece to send, if there is one.
-    fn next_piece(&mut self, unacknowledged: u64) -> Option<&Piece> {
-        if !self.has_piece(unacknowledged) {
+    fn next_piece(&mut self, now: Time, link: Link) -> Option<&Piece> {
+        if !self.has_piece(link) {
             return None;
         }
         if self.sent == self.pieces.len() {
-            let (bytes, last) = self.stream.next_piece();
-            let piece = Piece { offset: self.produced, bytes, last };
+            let (bytes, last) = self.stream.next_piece_within(link.piece_bytes_max);
+            let in_flight = link.unacknowledged + bytes.len() as u64;
+            let piece = Piece { offset: self.produced, bytes, last, sent_at: now, in_flight };
             self.produced = piece.end();
             self.ended = last;
             self.pieces.push_back(piece);
@@ -126,7 +143,7 @@ impl Sending {
     }
 
     /// Takes the follower's word that it has everything below `next_offset`, and nothing after it.
-    fn heard(&mut self, next_offset: u64, now: Time) -> Progress {
+    fn heard(&mut self, next_offset: u64, now: Time, window: &mut Window) -> Progress {
         if next_offset == 0 && self.acknowledged() > 0 {
             // The follower has restarted: the pieces that it had are gone on both sides.
             return Progress::Failed;
@@ -138,7 +155,11 @@ impl Sending {
         if next_offset == self.acknowledged() {
             self.resend_lacking(next_offset);
         }
-        while self.pieces.pop_front_if(|piece| piece.end() <= next_offset).is_some() {
+        while let Some(piece) = self.pieces.pop_front_if(|piece| piece.end() <= next_offset) {
+            // The answer to the last piece has waited for the follower's disk, and says nothing of the link.
+            if !piece.last {
+                window.acknowledged(now, piece.sent_at, piece.in_flight);
+            }
             self.sent = self.sent.saturating_sub(1);
         }
         let finished = self.ended && self.pieces.is_empty();
@@ -159,6 +180,8 @@ impl Sending {
 pub(crate) struct Sendings {
     /// The transfers by group and follower; at most `SENDINGS_MAX`.
     in_flight: VecMap<(GroupId, NodeId), Sending>,
+    /// The window of each node that has a transfer in flight.
+    windows: VecMap<NodeId, Window>,
     /// When silent followers are looked for next; set while there are transfers.
     check_at: Option<Time>,
     /// The transfer that sent the last piece. The others have their turn before it.
@@ -222,6 +245,7 @@ impl Sendings {
         (group, to): (GroupId, NodeId),
         (transfer, term): (u64, Term),
         stream: SnapshotStream,
+        election_timeout: Micros,
     ) {
         let free = self.in_flight.len() < SENDINGS_MAX;
         assert!(free && !self.contains(group, to), "{group} to {to}: not to begin");
@@ -237,11 +261,12 @@ impl Sendings {
             heard_at: now,
         };
         self.in_flight.insert((group, to), sending);
+        self.windows.entry(to).or_insert(Window::new(WINDOW_BYTES, election_timeout));
         self.check_at.get_or_insert(now + RESEND_AFTER);
     }
 
     /// Sends as many pieces as the windows and one turn allow, of each transfer in turn.
-    pub(super) fn send(&mut self, peers: &mut Peers) {
+    pub(super) fn send(&mut self, now: Time, peers: &mut Peers) {
         let mut left = TURN_BYTES;
         self.more = false;
         while let Some(key) = self.next_to_send(peers) {
@@ -250,38 +275,47 @@ impl Sendings {
                 return;
             }
             self.served = Some(key);
-            left = left.saturating_sub(self.send_piece(key, peers));
+            left = left.saturating_sub(self.send_piece(now, key, peers));
         }
     }
 
     /// The next transfer, round robin, that has a piece to send.
     fn next_to_send(&self, peers: &Peers) -> Option<(GroupId, NodeId)> {
         let may = |(key, sending): (&(GroupId, NodeId), &Sending)| {
-            let goes = peers.is_up(key.1) && sending.has_piece(self.unacknowledged_by(key.1));
+            let goes = peers.is_up(key.1) && sending.has_piece(self.link_to(key.1));
             goes.then_some(*key)
         };
         let mut later = self.in_flight.iter().skip_while(|&(&key, _)| Some(key) <= self.served);
         later.find_map(may).or_else(|| self.in_flight.iter().find_map(may))
     }
 
-    /// Bytes of snapshots that were produced for `node` and that it has not acknowledged.
-    fn unacknowledged_by(&self, node: NodeId) -> u64 {
-        let to_it = self.in_flight.iter().filter(|((_, to), _)| *to == node);
-        to_it.map(|(_, sending)| sending.unacknowledged()).sum()
+    /// The link to a node that has a transfer in flight.
+    fn link_to(&self, node: NodeId) -> Link {
+        let to_it = || self.in_flight.iter().filter(|((_, to), _)| *to == node);
+        let unacknowledged = to_it().map(|(_, sending)| sending.unacknowledged()).sum();
+        let window_bytes = self.windows[&node].bytes();
+        let pieces = to_it().count().max(WINDOW_PIECES_MIN);
+        // A fast link takes pieces whole, which saves copying them.
+        let narrow =
+            usize::try_from(window_bytes).ok().filter(|_| window_bytes < *WINDOW_BYTES.end());
+        let piece_bytes_max = narrow.map_or(usize::MAX, |bytes| bytes / pieces);
+        Link { unacknowledged, window_bytes, piece_bytes_max }
     }
 
     /// Sends the next piece of a transfer. Returns how long it was.
-    fn send_piece(&mut self, key: (GroupId, NodeId), peers: &mut Peers) -> usize {
-        let (unacknowledged, (group, to)) = (self.unacknowledged_by(key.1), key);
+    fn send_piece(&mut self, now: Time, key: (GroupId, NodeId), peers: &mut Peers) -> usize {
+        let (link, (group, to)) = (self.link_to(key.1), key);
         let Some(sending) = self.in_flight.get_mut(&key) else { return 0 };
         let (transfer, term) = (sending.transfer, sending.term);
         let (index, covered) = (sending.stream.meta.index, sending.stream.meta.term);
-        let Some(Piece { offset, bytes, last }) = sending.next_piece(unacknowledged) else {
+        let Some(Piece { offset, bytes, last, .. }) = sending.next_piece(now, link) else {
             return 0;
         };
         let (offset, last, data) = (*offset, *last, &bytes[..]);
         let chunk = PeerBody::SnapshotChunk { transfer, index, term: covered, offset, last, data };
         peers.send_body(to, group, term, &chunk);
+        // Pieces of one frame arrive together, and the first would make the link seem long.
+        peers.end_frame(to, group);
         data.len()
     }
 
@@ -298,8 +332,9 @@ impl Sendings {
         if sending.transfer != ack.transfer {
             return Progress::Continues;
         }
+        let window = self.windows.get_mut(&from).expect("a transfer has a window");
         let progress =
-            if ack.failed { Progress::Failed } else { sending.heard(ack.next_offset, now) };
+            if ack.failed { Progress::Failed } else { sending.heard(ack.next_offset, now, window) };
         if progress == Progress::Finished {
             self.dropped.remove(&(group, from));
         }
@@ -332,6 +367,7 @@ impl Sendings {
         let ended = self.in_flight.take_if(|key, sending| ends(key, sending)).into_iter();
         let (keys, streams): (_, Vec<_>) = ended.map(|(key, ended)| (key, ended.stream)).unzip();
         self.ended.extend(streams);
+        self.windows.retain(|node, _| self.in_flight.keys().any(|(_, to)| to == node));
         keys
     }
 

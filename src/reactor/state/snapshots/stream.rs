@@ -31,6 +31,8 @@ pub(crate) struct SnapshotStream {
     /// Bytes of the state when the snapshot was taken.
     frozen_bytes: u64,
     begun: bool,
+    /// A piece that is being handed out in parts, and the bytes of it that are gone.
+    divided: Option<(Vec<u8>, usize)>,
 }
 
 impl SnapshotStream {
@@ -58,7 +60,15 @@ impl SnapshotStream {
     ) -> Self {
         let writer = SnapshotWriter::new(&header_of(identity, group, &meta, cut.as_ref()));
         let frozen_bytes = machine.bytes();
-        Self { meta, cut, writer, contents: machine.snapshot(), frozen_bytes, begun: false }
+        Self {
+            meta,
+            cut,
+            writer,
+            contents: machine.snapshot(),
+            frozen_bytes,
+            begun: false,
+            divided: None,
+        }
     }
 
     /// The part of the state that the stream still holds, to be freed.
@@ -78,6 +88,21 @@ impl SnapshotStream {
     /// The most bytes of state that the stream may hold.
     pub(crate) fn frozen_bytes(&self) -> u64 {
         self.frozen_bytes
+    }
+
+    /// As [`Self::next_piece`], but divides pieces of more than `bytes_max` bytes. The last piece is small, and stays whole.
+    pub(super) fn next_piece_within(&mut self, bytes_max: usize) -> (Vec<u8>, bool) {
+        let (piece, from) = match self.divided.take() {
+            Some(divided) => divided,
+            None => match self.next_piece() {
+                (piece, false) if piece.len() > bytes_max => (piece, 0),
+                whole => return whole,
+            },
+        };
+        let end = piece.len().min(bytes_max.saturating_add(from));
+        let part = piece[from..end].to_vec();
+        self.divided = (end < piece.len()).then_some((piece, end));
+        (part, false)
     }
 
     /// The next piece, and whether it is the last.

@@ -8,6 +8,7 @@ use super::*;
 const GROUP: GroupId = GroupId(1);
 const FOLLOWER: (GroupId, NodeId) = (GROUP, NodeId(2));
 const TERM: Term = Term(3);
+const TIMEOUT: Micros = Micros::from_secs(1);
 
 /// A state of `keys` values that fill a piece each.
 fn stream(keys: u64) -> SnapshotStream {
@@ -28,16 +29,16 @@ fn stream(keys: u64) -> SnapshotStream {
 
 fn begun(keys: u64) -> Sendings {
     let mut sendings = Sendings::default();
-    sendings.begin(Time(0), FOLLOWER, (1, TERM), stream(keys));
+    sendings.begin(Time(0), FOLLOWER, (1, TERM), stream(keys), TIMEOUT);
     sendings
 }
 
 /// What leaves now: (offset, end, last) of each piece.
 fn sent(sendings: &mut Sendings) -> Vec<(u64, u64, bool)> {
-    let sending = sendings.in_flight.get_mut(&FOLLOWER).expect("under way");
     let next = || {
-        let unacknowledged = sending.unacknowledged();
-        let piece = sending.next_piece(unacknowledged)?;
+        let link = sendings.link_to(FOLLOWER.1);
+        let sending = sendings.in_flight.get_mut(&FOLLOWER).expect("under way");
+        let piece = sending.next_piece(Time(0), link)?;
         Some((piece.offset, piece.end(), piece.last))
     };
     std::iter::from_fn(next).collect()
@@ -60,7 +61,7 @@ fn pieces_follow_each_other_within_the_window_to_the_end() {
         }
         let sending = &sendings.in_flight[&FOLLOWER];
         let in_flight = next - sending.acknowledged();
-        assert!(in_flight < WINDOW_BYTES + 2 * PIECE_BYTES as u64, "{in_flight}");
+        assert!(in_flight < WINDOW_BYTES.end() + 2 * PIECE_BYTES as u64, "{in_flight}");
         if answer(&mut sendings, next, Time(1)) == Progress::Finished {
             break;
         }
@@ -154,7 +155,7 @@ fn their_number_is_bounded() {
     for follower in 1..=SENDINGS_MAX as u64 {
         assert!(!is_full(&sendings));
         let name = (follower, TERM);
-        sendings.begin(Time(0), (GROUP, NodeId(follower)), name, stream(1));
+        sendings.begin(Time(0), (GROUP, NodeId(follower)), name, stream(1), TIMEOUT);
     }
     assert!(is_full(&sendings));
 }
@@ -165,7 +166,7 @@ fn so_is_the_state_that_they_hold_on_to_but_for_one() {
     let max = FrozenMax(bytes_max);
     let mut sendings = Sendings::default();
     assert!(!sendings.is_full(5 * bytes_max, max), "one state of any size can be sent");
-    sendings.begin(Time(0), FOLLOWER, (1, TERM), stream(1));
+    sendings.begin(Time(0), FOLLOWER, (1, TERM), stream(1), TIMEOUT);
     let frozen = sendings.frozen_bytes();
     assert!(frozen > 0 && frozen < bytes_max, "a key and what it costs: {frozen}");
     assert!(!sendings.is_full(bytes_max - frozen, max));
@@ -174,7 +175,7 @@ fn so_is_the_state_that_they_hold_on_to_but_for_one() {
 
 /// Bytes of pieces that leave in one turn.
 fn sent_in_a_turn(sendings: &mut Sendings, peers: &mut Peers) -> usize {
-    sendings.send(peers);
+    sendings.send(Time(0), peers);
     let mut effects = crate::Effects::default();
     peers.take(&mut effects);
     effects.peer_sends.iter().map(|send| send.bytes.len()).sum()
@@ -187,8 +188,16 @@ fn a_turn_sends_a_piece_or_two_of_whichever_is_next_until_a_window_is_full() {
     let groups: Vec<GroupId> = (1..=6).map(GroupId).collect();
     peers.up(Time(0), NodeId(2), (Incarnation(2), 1));
     for &group in &groups {
-        sendings.begin(Time(0), (group, NodeId(2)), (u64::from(group.0), TERM), stream(12));
+        sendings.begin(
+            Time(0),
+            (group, NodeId(2)),
+            (u64::from(group.0), TERM),
+            stream(12),
+            TIMEOUT,
+        );
     }
+    let widest = *WINDOW_BYTES.end();
+    sendings.windows.insert(NodeId(2), Window::new(widest..=widest, TIMEOUT));
     let (mut turns, mut bytes) = (0, 0);
     loop {
         let sent = sent_in_a_turn(&mut sendings, &mut peers);
@@ -199,7 +208,7 @@ fn a_turn_sends_a_piece_or_two_of_whichever_is_next_until_a_window_is_full() {
         }
     }
     assert!(turns >= 4, "{turns} turns for {bytes} bytes");
-    let window = usize::try_from(WINDOW_BYTES).expect("a moderate number");
+    let window = usize::try_from(*WINDOW_BYTES.end()).expect("a moderate number");
     let most = window + (groups.len() + 1) * PIECE_BYTES;
     assert!(bytes > window && bytes < most, "{bytes} bytes on their way");
     let has_some = |group: &GroupId| sendings.in_flight[&(*group, NodeId(2))].produced > 0;

@@ -1,0 +1,40 @@
+//! Gives leaders more time for answers while large batches may still be on their way.
+//!
+//! An entry crosses its link in one piece, and the heartbeats of all groups wait behind it. On a slow link that takes longer
+//! than the election timeout. The leader would step down, and its successor would do the same with the next such entry. The
+//! failure detector has its own connections, so a node that is really lost is noticed as soon as ever.
+
+use sunstar_base::{Micros, Time};
+
+/// The bytes that even a slow link delivers in one election timeout.
+const BYTES_PER_TIMEOUT: u64 = 256 << 10;
+
+/// For how many election timeouts more a leader waits for a quorum's answers.
+const GRACE_TIMEOUTS: u64 = 4;
+
+/// For how many election timeouts a batch may be on its way, at most.
+const QUEUE_TIMEOUTS_MAX: u64 = 60;
+
+/// The large batches that a core has sent.
+#[derive(Debug, Default)]
+pub(crate) struct Bulk {
+    /// When a slow link would have delivered them all.
+    delivered_at: Time,
+}
+
+impl Bulk {
+    /// Notes that a batch of so many bytes has left.
+    #[inline]
+    pub(crate) fn sent(&mut self, now: Time, bytes: u64, election_timeout: Micros) {
+        if bytes >= BYTES_PER_TIMEOUT {
+            let queued = self.delivered_at.since(now).0;
+            let span = queued + election_timeout.0 * bytes.div_ceil(BYTES_PER_TIMEOUT);
+            self.delivered_at = now + Micros(span.min(election_timeout.0 * QUEUE_TIMEOUTS_MAX));
+        }
+    }
+
+    /// How much longer than usual a quorum may be silent now.
+    pub(crate) fn grace(&self, now: Time, election_timeout: Micros) -> Micros {
+        Micros(if now < self.delivered_at { election_timeout.0 * GRACE_TIMEOUTS } else { 0 })
+    }
+}
