@@ -1,11 +1,13 @@
 //! What a core holds is bounded: more is refused, or waits.
 
-use sunstar::base::{ConnectionId, GroupId, NodeId};
+use sunstar::base::{ClusterVersion, ConnectionId, GroupId, NodeId};
+use sunstar::kv::Limits;
 use sunstar::wire::client::{OperationKind, Outcome, RequestBuilder, parse_reply};
 use sunstar::wire::frame::scan_trusted;
 
 use super::client::{Client, key_of};
 use super::cluster::{Cluster, for_each_frame};
+use super::front_door::Door;
 
 const G1: GroupId = GroupId(1);
 const G2: GroupId = GroupId(2);
@@ -99,4 +101,40 @@ fn what_is_under_way_is_bounded() {
     cluster.run_until(10_000, |cluster| {
         cluster.is_settled() && cluster.status(one).under_way_bytes == 0
     });
+}
+
+#[test]
+fn a_follower_that_applies_slowly_holds_a_bounded_log() {
+    // A merge has a bound of its own.
+    for (lanes, bound) in [(2, 32), (1, 16)] {
+        let (slow, mut cluster) = (NodeId(3), Cluster::with_lanes(lanes, 8 * MIB));
+        cluster.memory_max = 32 * MIB as u64;
+        cluster.restart_all();
+        (0..500).for_each(|_| cluster.round());
+        let mut client = Client::open(&mut cluster, 1, G1);
+        client.write(&mut cluster, OperationKind::Put, "k", &VALUE);
+        // One script takes the slow node hundreds of turns, and the others a few.
+        let limits = Limits { slice_work: 1_000, ..Limits::STANDARD };
+        cluster.nodes.get_mut(&slow).expect("it runs").reactor.set_limits(limits);
+        let mut door = Door::before(cluster, true, ClusterVersion::NEWEST);
+        let caller = door.connect(1);
+        door.ask(caller, r#"EVAL "for i = 1, 3e6 do end return redis.call('incr', KEYS[1])" 1 n"#);
+        door.pass(100);
+        assert_eq!(door.heard(caller), ":1");
+        let (cluster, mut most) = (&mut door.cluster, 0);
+        for _ in 0..bound + 12 {
+            // The node with this number leads the last lane.
+            let leader = NodeId(lanes.into());
+            client.sequence += 1;
+            let frame = client.frame(OperationKind::Put, "k", &VALUE);
+            let connection = client.send(cluster, leader, &frame);
+            assert_eq!(Client::answer(cluster, connection, 500).unwrap().outcome, Outcome::Ok);
+            let status = cluster.brief_status(slow);
+            let merging = status.groups[0].lanes.last().map(|lane| lane.waiting as u64);
+            most = most.max(merging.unwrap_or(status.entries_in_memory_bytes / MIB as u64));
+        }
+        assert!(most.abs_diff(bound) <= 4, "{lanes} lanes: {most} entries of a MiB");
+        cluster.run_until(5_000, Cluster::is_settled_and_up);
+        cluster.assert_replicas_agree();
+    }
 }

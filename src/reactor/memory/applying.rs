@@ -8,7 +8,8 @@
 //! state, if that is small enough by now. Meanwhile it takes no entries, serves no reads, and hands its leadership over.
 
 use sunstar_base::{Bytes, NodeId, Time};
-use sunstar_raft::{EntryKind, Message, MessageBody};
+use sunstar_raft::EntryKind;
+use sunstar_raft::hosting::Fitness;
 use sunstar_wire::allowance::AllowanceView;
 use sunstar_wire::peer::RoomMessage;
 
@@ -20,6 +21,9 @@ use crate::state::memory::gate::Stall;
 /// A member honours its reservation unless its `--memory` has since fallen by more than one part in
 /// `LOWERED_PART`.
 const LOWERED_PART: u64 = 5;
+
+/// On a crowded core, one follower's backlog may take the limit of bytes in flight divided by this.
+const BACKLOG_PART: u64 = 4;
 
 impl Replica {
     /// Whether there is memory for the committed entries that Raft has handed out.
@@ -73,15 +77,10 @@ impl Replica {
         self.room.gate.stall.map(|stall| stall.bytes_max.saturating_sub(self.machine.bytes()))
     }
 
-    /// Whether a Raft message is dropped as if lost, because entries that cannot be applied would
-    /// fill the memory by themselves.
-    fn declines(&self, message: &Message, is_crowded: impl Fn() -> bool) -> bool {
-        (self.is_stalled() || self.room.gate.is_paused && is_crowded())
-            && match &message.body {
-                MessageBody::TimeoutNow => true,
-                MessageBody::Append { entries, .. } => !entries.is_empty(),
-                _ => false,
-            }
+    /// Bytes of the committed entries in memory that are not applied.
+    fn backlog(&self) -> u64 {
+        let uncommitted = self.raft.bytes_loaded_after(self.raft.commit_index());
+        self.raft.bytes_loaded_after(self.raft.applied_index()).saturating_sub(uncommitted) as u64
     }
 
     /// Declares a stall that has lasted, and looks for a way out: hands over, or asks the leader
@@ -144,10 +143,25 @@ impl Replica {
     }
 }
 
-/// Whether a message for a replica counts as lost for want of memory.
+/// How much work the replica at `i` has memory for. Entries that it cannot apply would fill the memory by themselves.
 #[inline]
-pub(crate) fn declines_for_memory(host: &Host, i: usize, message: &Message) -> bool {
-    host.replicas[i].declines(message, || host.is_crowded(0))
+pub(crate) fn memory_fitness(host: &Host, i: usize) -> Fitness {
+    let replica = &host.replicas[i];
+    if replica.is_stalled() || replica.room.gate.is_paused && host.is_crowded(0) {
+        Fitness::Exhausted
+    } else if replica.lanes.is_saturated() || is_backlogged(host, replica) {
+        Fitness::Saturated
+    } else {
+        Fitness::Fit
+    }
+}
+
+/// Whether a follower applies so slowly that its entries crowd the core. Only committed entries count, because the
+/// follower gets rid of those without further appends.
+fn is_backlogged(host: &Host, replica: &Replica) -> bool {
+    replica.has_more_to_apply()
+        && host.is_crowded(0)
+        && replica.backlog() > host.core.config.in_flight_bytes_max() / BACKLOG_PART
 }
 
 /// The size that an entry may give the state; 0 if this node had reserved that.

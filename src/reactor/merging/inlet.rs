@@ -141,8 +141,12 @@ pub(super) fn tell_lanes(host: &mut Host, merging: &mut Merging, inlets: &mut In
         };
         if is_there {
             let asked = host.core.next_number();
-            inlet.wanted = Wanted::Entries(asked);
+            (inlet.wanted, inlet.is_saturated) = (Wanted::Entries(asked), false);
             tell_lane(host, lane, ToLane::Wants { asked, next });
+        }
+        if std::mem::replace(&mut inlet.is_saturated, merging.is_saturated) != merging.is_saturated
+        {
+            tell_lane(host, lane, ToLane::Saturated(merging.is_saturated));
         }
         let point = match &merging.durable {
             _ if is_planted(PlantedBug::LaneForgetsTooSoon) => merging.merge.point(lane),

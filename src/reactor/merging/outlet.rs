@@ -86,6 +86,7 @@ pub(super) fn state_told(host: &mut Host, now: Time, lane: GroupId, body: ToLane
         ToLane::Wants { asked, next } => {
             let entries = |next| Wants::Entries { asked, next };
             outlet.wants = next.map_or(Wants::Nothing, entries);
+            outlet.is_saturated = false;
         }
         ToLane::Covered(place) => {
             outlet.may_skip = outlet.may_skip.max(place.index);
@@ -98,6 +99,7 @@ pub(super) fn state_told(host: &mut Host, now: Time, lane: GroupId, body: ToLane
             outlet.clock.follow(wall, stamp);
         }
         ToLane::Commands(proposal, _) => return host.take_commands(i, proposal),
+        ToLane::Saturated(is_saturated) => outlet.is_saturated = is_saturated,
         ToLane::Read { round } => outlet.rounds.push(round),
     }
     host.merges.tell(i);

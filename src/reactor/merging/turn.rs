@@ -174,6 +174,8 @@ fn merge_group(host: &mut Host, now: Time, base: usize, inlets: &mut Inlets) -> 
     if answer(&mut host.replicas[base], &mut host.core, &merging) || has_more {
         host.merges.due.insert(group);
     }
+    merging.is_saturated =
+        has_more && matches!(merging.merge.admit(group, 0), Err(Refusal::Stalled { .. }));
     let lacks = tell_lanes(host, &mut merging, inlets) || !whole;
     ask_for_reads(host, now, base, &merging, inlets);
     let last = host.replicas[base].raft.last_timestamp();

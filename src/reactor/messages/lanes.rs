@@ -50,6 +50,8 @@ pub(crate) enum ToLane {
     UpTo(WallTime),
     /// Clients' commands for an entry, with the group's log time.
     Commands(Proposal, WallTime),
+    /// Whether the state applies too slowly for the lane to take further commands from its leader.
+    Saturated(bool),
     /// Requests a read index for the round of this number.
     Read { round: u64 },
 }

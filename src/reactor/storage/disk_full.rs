@@ -26,7 +26,7 @@
 //! again: when it succeeds it frees more of them than it took, and may end the shortage by itself.
 
 use sunstar_base::Time;
-use sunstar_raft::{Message, MessageBody};
+use sunstar_raft::hosting::Fitness;
 use sunstar_wal::SegmentId;
 
 use crate::core::Core;
@@ -64,14 +64,13 @@ pub(crate) fn segment_ready(core: &mut Core, segment: SegmentId) {
     core.persistence.segment_ready(segment);
 }
 
-/// Whether a Raft message is dropped as if lost, because the disk is full.
-pub(crate) fn is_declined(core: &Core, message: &Message) -> bool {
-    match &message.body {
-        MessageBody::TimeoutNow => core.persistence.is_full(),
-        MessageBody::Append { entries, .. } => {
-            let low = core.persistence.is_reserve_low();
-            !entries.is_empty() && low && !is_planted(PlantedBug::ReserveUsedUp)
-        }
-        _ => false,
+/// How much work the core's disk can take.
+pub(crate) fn disk_fitness(core: &Core) -> Fitness {
+    if !core.persistence.is_full() {
+        Fitness::Fit
+    } else if core.persistence.is_reserve_low() && !is_planted(PlantedBug::ReserveUsedUp) {
+        Fitness::Exhausted
+    } else {
+        Fitness::Unfit
     }
 }

@@ -17,14 +17,14 @@ use crate::master::versions::{version_in_force, version_trusted, versions_told};
 use crate::members::operations::operate;
 use crate::members::presence::{leader_wrote, says_who_leads};
 use crate::members::replacement::counts;
-use crate::memory::applying::declines_for_memory;
+use crate::memory::applying::memory_fitness;
 use crate::memory::turn::room_message;
 use crate::merging::turn::lane_message;
 use crate::messages::admin::{GroupOperation, GroupReason, refusal};
 use crate::messages::master::MasterRequest;
 use crate::movement::paths::Origin;
 use crate::planted::{PlantedBug, is_planted};
-use crate::storage::disk_full::is_declined;
+use crate::storage::disk_full::disk_fitness;
 
 /// Bytes of pieces of slots that one turn makes or takes in, about.
 const TURN_BYTES: usize = 1 << 20;
@@ -95,8 +95,9 @@ impl Reactor {
                 self.movement.came(&mut self.host, now, group, (origin, sent), body);
             }
             (Some(Incoming::Raft(message)), Some(i))
-                if is_declined(&self.host.core, &message)
-                    || declines_for_memory(&self.host, i, &message) => {}
+                if disk_fitness(&self.host.core)
+                    .max(memory_fitness(&self.host, i))
+                    .declines(&message.body) => {}
             (Some(Incoming::Raft(mut message)), Some(i)) if counts(&self.host, i, &message) => {
                 if matches!(message.body, raft::MessageBody::AppendResponse { .. }) {
                     self.host.replicas[i].step(now, raft::Input::Message(message));

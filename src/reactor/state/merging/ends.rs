@@ -31,6 +31,8 @@ pub(crate) struct Outlet {
     pub told: Option<Standing>,
     /// When the state was asked for a snapshot.
     pub crowded_at: Option<Time>,
+    /// Whether the state has said that it is saturated.
+    pub is_saturated: bool,
 }
 
 /// Which entries the state wants.
@@ -56,6 +58,7 @@ impl Outlet {
             read: Vec::new(),
             told: None,
             crowded_at: None,
+            is_saturated: false,
         }
     }
 
@@ -87,6 +90,8 @@ pub(crate) struct Inlet {
     pub waiting: VecDeque<(Index, Vec<Waiting>)>,
     /// Read rounds in flight at the lane: the number that each has there, and its context here.
     pub rounds: Vec<(u64, u64)>,
+    /// Whether the lane was last told that the state is saturated.
+    pub is_saturated: bool,
 }
 
 /// Which of a lane's entries the state has asked for.

@@ -45,6 +45,12 @@ impl Lanes {
         self.merging.is_some()
     }
 
+    /// Whether the group's state applies too slowly for this lane to take further commands from its leader.
+    pub(crate) fn is_saturated(&self) -> bool {
+        self.merging.as_ref().is_some_and(|it| it.is_saturated)
+            || self.outlet.as_ref().is_some_and(|it| it.is_saturated)
+    }
+
     /// The last entry that the state has taken from this log, given that Raft has handed out all up to `applied`.
     pub(crate) fn taken(&self, group: GroupId, applied: Index) -> Index {
         match (&self.merging, &self.outlet) {
@@ -90,6 +96,9 @@ pub(crate) struct Merging {
     /// How long entries waited for other lanes, in sixteenths of a microsecond: a mean in which each counts for a
     /// sixteenth.
     pub waits: u64,
+    /// Whether the last merge left too many commands for want of time. A merge that waits for a lane is never saturated,
+    /// because it needs appends to go on.
+    pub is_saturated: bool,
 }
 
 /// What this core's lanes and states have to say to each other.
@@ -164,7 +173,16 @@ impl Merging {
     pub(crate) fn new(cut: Cut, covered: Index) -> Self {
         let merge = Merge::new(CONFIG, cut);
         let saw = Default::default();
-        Self { merge, covered, durable: None, has_covered: false, is_new: true, saw, waits: 0 }
+        Self {
+            merge,
+            covered,
+            durable: None,
+            has_covered: false,
+            is_new: true,
+            saw,
+            waits: 0,
+            is_saturated: false,
+        }
     }
 
     /// Restarts the merge at `cut`, after a snapshot has replaced the state.
