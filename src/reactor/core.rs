@@ -23,6 +23,7 @@ use crate::state::memory::{Holdings, Memory};
 use crate::state::snapshots::Snapshots;
 use crate::state::storage::Retention;
 use crate::state::storage::persistence::Persistence;
+use crate::state::storage::stall::DiskStall;
 
 /// Keys of discarded states that one turn frees, about: some tenths of a millisecond.
 const TURN_KEYS: usize = 4_096;
@@ -60,6 +61,8 @@ pub(crate) struct Core {
     pub read_copies: ReadCopies,
     pub peers: Peers,
     pub persistence: Persistence,
+    /// Whether the log's disk answers.
+    pub stall: DiskStall,
     pub retention: Retention,
     pub snapshots: Snapshots,
     pub broker: Broker,
@@ -86,6 +89,7 @@ impl Core {
             inbox_bytes: 0,
             directory,
             persistence,
+            stall: DiskStall::default(),
             peers: Peers::default(),
             outbox: Outbox::default(),
             beat: Beat::default(),
@@ -123,6 +127,7 @@ impl Core {
         [
             self.beat.due(),
             self.persistence.deadline(),
+            self.stall.deadline(),
             self.snapshots.deadline(),
             self.reclaim_at,
             self.read_copies.sweep_at,

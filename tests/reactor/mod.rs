@@ -43,6 +43,7 @@ mod refusals;
 mod replacement;
 mod rot;
 mod scenarios;
+mod slow_disks;
 mod slow_links;
 mod spares;
 mod storm;

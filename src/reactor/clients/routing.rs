@@ -186,11 +186,11 @@ fn route_read(host: &mut Host, now: Time, waiting: Waiting, group: GroupId, fram
     let Some(i) = host.served_position(group) else {
         return route_elsewhere(&mut host.core, waiting, group, frame);
     };
-    let behind = host.core.persistence.is_reserve_low();
+    let behind = host.core.persistence.is_reserve_low() || host.core.stall.is_active();
     let crowded = host.is_crowded(frame.bytes.len());
     let replica = host.touch(i);
     let wrong = replica.is_quarantined() && !is_planted(PlantedBug::QuarantinedServes);
-    // With a full disk a follower takes no entries, so it may never see what the leader has
+    // With a full or stalled disk a follower takes no entries, so it may never see what the leader has
     // committed.
     let stands = behind && !replica.is_leader() && !replica.awaits_leader();
     let replays = replica.catching_up.is_far_behind(&replica.raft) && !replica.is_leader();

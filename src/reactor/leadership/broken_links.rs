@@ -4,7 +4,7 @@
 //!
 //! A replica of any group also reports itself unfit to lead while it applies its log after a start.
 //! Its leader sees only that its log is complete, and would hand over to one that cannot answer for
-//! a long time.
+//! a long time. It does the same during and after a stall of its disk (`state::storage::stall`).
 
 use sunstar_base::{NodeId, Time};
 use sunstar_merge::Connectivity;
@@ -61,7 +61,7 @@ pub(super) fn tell_broken_links(host: &mut Host, now: Time) -> bool {
         let is_lane = watches_lanes && core.map.has_lanes(replica.group);
         let voters = replica.raft.configuration().voters.iter().copied();
         let down = voters.filter(|&voter| is_lane && voter != node && !core.peers.is_up(voter));
-        let is_slow = replica.is_catching_up();
+        let is_slow = replica.is_catching_up() || core.stall.is_recent(now);
         let missed = &mut replica.leadership.broken_links.missed;
         *missed = down.map(|voter| (voter, missed.get(&voter).copied().unwrap_or(now))).collect();
         let is_unfit = is_slow || !missed.is_empty();

@@ -68,6 +68,14 @@ impl Handovers {
         self.look_at = self.look_at.min(at);
     }
 
+    /// Begins reviews when the disk stalls. They go on while the core reports itself unfit.
+    pub(crate) fn watch_disk(&mut self, core: &mut Core, now: Time) {
+        if core.stall.observe(now, core.persistence.log(), core.config.election_timeout) {
+            tracing::warn!(core = %core.config.core, "a log write takes longer than the election timeout");
+            self.look_at = now;
+        }
+    }
+
     /// Hands over the leadership of the replica at `i`, if it ought to be elsewhere.
     fn review(&self, host: &mut Host, i: usize, now: Time) {
         let (node, group) = (host.core.config.node, host.replicas[i].group);
@@ -78,7 +86,7 @@ impl Handovers {
         } else if host.core.persistence.is_full() {
             host.touch(i);
             host.replicas[i].move_off(&host.core, now);
-        } else if let Some(other) = host.replicas[i].better_connected(&host.core, now) {
+        } else if let Some(other) = host.replicas[i].fitter_voter(&host.core, now) {
             let pause = Micros(host.core.config.election_timeout.0 * STEADY_TIMEOUTS);
             let replica = host.touch(i);
             if replica.leadership.is_due(now) {
@@ -149,6 +157,24 @@ impl Replica {
             self.leadership.leaving_attempts += u32::from(!self.is_quarantined());
             self.transfer(successor, now);
         }
+    }
+
+    /// The voter that should lead instead, because the disk has stalled here or a link is broken.
+    fn fitter_voter(&self, core: &Core, now: Time) -> Option<NodeId> {
+        let (own, timeout) = (core.config.node, core.config.election_timeout);
+        // Voters whose disks are as slow need a moment to report that.
+        let all_tell = core.cluster_version().rules().reports_broken_links();
+        if !all_tell || !core.stall.has_lasted(now, Micros(timeout.0 / 2)) {
+            return self.better_connected(core, now);
+        }
+        let is_fit = |node| {
+            let report = self.leadership.broken_links.report(node, timeout, now);
+            node != own && core.peers.is_up(node) && !matches!(report, Some([]))
+        };
+        // This replica cannot store a vote. If the others elect nobody without it, it had better go on serving reads.
+        let voters = &self.raft.configuration().voters;
+        let can_elect = voters.iter().filter(|&&node| is_fit(node)).count() > voters.len() / 2;
+        self.raft.successor(|node| can_elect && is_fit(node) && !self.agreement.distrusts(node))
     }
 
     /// Once all is steady, hands the leadership back to `preferred` if that node is ready, or else into the leaders' zone.

@@ -66,7 +66,9 @@ pub(crate) fn segment_ready(core: &mut Core, segment: SegmentId) {
 
 /// How much work the core's disk can take.
 pub(crate) fn disk_fitness(core: &Core) -> Fitness {
-    if !core.persistence.is_full() {
+    if core.stall.is_active() {
+        Fitness::Stalled
+    } else if !core.persistence.is_full() {
         Fitness::Fit
     } else if core.persistence.is_reserve_low() && !is_planted(PlantedBug::ReserveUsedUp) {
         Fitness::Exhausted

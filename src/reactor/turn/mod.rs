@@ -183,6 +183,7 @@ impl Reactor {
             self.perform(now);
             self.host.core.persistence.issue(now, effects);
         }
+        self.handovers.watch_disk(&mut self.host.core, now);
         self.backups.pin_images(&mut self.host);
         self.search.catch_up(&self.host);
         self.images.review(&mut self.host, &mut self.movement, &mut self.backups, now);
@@ -322,9 +323,14 @@ impl Reactor {
             return;
         }
         pass_commands_on(&mut self.host, now);
-        if self.host.core.persistence.accepts() || self.host.core.persistence.is_full() {
+        let accepts = self.host.core.persistence.accepts() || self.host.core.persistence.is_full();
+        if accepts || self.host.core.stall.is_active() {
             let mut queued = std::mem::take(&mut self.host.queued);
             queued.retain(|&i| {
+                // A replica that has handed over needs no disk to send its clients to the new leader.
+                if !accepts && self.host.replicas[i].is_leader() {
+                    return true;
+                }
                 self.host.touch(i);
                 let wall = next_stamp(&mut self.host, i, now);
                 self.host.replicas[i].propose(&mut self.host.core, now, wall);

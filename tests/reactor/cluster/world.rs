@@ -77,7 +77,8 @@ impl Cluster {
             *self.sent.entry((id, send.to.node)).or_default() += send.bytes.len() as u64;
             self.fly(PeerCore { node: id, core: CoreId(0) }, send.to, &send.bytes);
         }
-        let due: Vec<Time> = effects.log_writes.iter().map(|_| self.due()).collect();
+        let delay = self.write_delays.get(&id).copied().unwrap_or_default();
+        let due: Vec<Time> = effects.log_writes.iter().map(|_| self.due() + delay).collect();
         let now = self.now;
         let disk = self.disks.get_mut(&id).expect("every node has a disk");
         let node = self.nodes.get_mut(&id).expect("it runs");

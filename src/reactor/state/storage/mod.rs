@@ -3,6 +3,7 @@
 pub(crate) mod old_entries;
 pub(crate) mod persistence;
 mod segment_waits;
+pub(crate) mod stall;
 mod trailing;
 
 use sunstar_base::collections::VecMap;

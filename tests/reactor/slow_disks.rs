@@ -1,0 +1,99 @@
+//! Disks whose log writes hang, or take longer than the election timeout.
+
+use sunstar::base::{ConnectionId, GroupId, Micros, NodeId};
+use sunstar::placement::META;
+use sunstar::wire::client::{OperationKind, Outcome};
+
+use super::client::Client;
+use super::cluster::Cluster;
+
+const GROUP: GroupId = GroupId(1);
+const LEADER: NodeId = NodeId(1);
+const FOLLOWER: NodeId = NodeId(3);
+
+fn started(lanes: u16) -> (Cluster, Client) {
+    let mut cluster = Cluster::with_lanes(lanes, 4 << 20);
+    (0..300).for_each(|_| cluster.round());
+    cluster.run_until(2_000, |it| it.leader(GROUP) == Some(LEADER) && it.is_settled());
+    let mut client = Client::open(&mut cluster, 1, GROUP);
+    client.write(&mut cluster, OperationKind::Put, "key", b"value");
+    (cluster, client)
+}
+
+/// Sends the first leader a write in each of so many rounds. Returns the connection of the last.
+fn send_writes(cluster: &mut Cluster, client: &mut Client, rounds: usize) -> ConnectionId {
+    let mut connection = ConnectionId(0);
+    for _ in 0..rounds {
+        client.sequence += 1;
+        let frame = client.frame(OperationKind::Put, "key", b"value");
+        connection = client.send(cluster, LEADER, &frame);
+        cluster.round();
+    }
+    connection
+}
+
+#[test]
+fn a_leader_whose_disk_hangs_hands_over_and_leads_again_once_it_answers() {
+    for lanes in [1, 3] {
+        let (mut cluster, mut client) = started(lanes);
+        cluster.held.insert(LEADER);
+        let waiting = send_writes(&mut cluster, &mut client, 20);
+        let outcome = Client::answer(&mut cluster, waiting, 250).map(|reply| reply.outcome);
+        assert_eq!(outcome, Some(Outcome::NotLeader), "{lanes} lanes");
+        for _ in 0..10 {
+            (0..100).for_each(|_| cluster.round());
+            assert!(![GROUP, META].map(|it| cluster.leader(it)).contains(&Some(LEADER)));
+            client.write(&mut cluster, OperationKind::Put, "key", b"later");
+        }
+        cluster.held.clear();
+        cluster.run_until(2_000, |it| it.leader(GROUP) == Some(LEADER) && it.is_settled());
+        cluster.assert_replicas_agree();
+    }
+}
+
+#[test]
+fn a_follower_whose_disk_hangs_takes_no_entries_and_sends_readers_to_the_leader() {
+    let (mut cluster, mut client) = started(1);
+    cluster.held.insert(FOLLOWER);
+    send_writes(&mut cluster, &mut client, 110);
+    let before = cluster.status(FOLLOWER).entries_in_memory_bytes;
+    for _ in 0..20 {
+        client.write(&mut cluster, OperationKind::Put, "key", &vec![7; 100_000]);
+    }
+    assert_eq!(cluster.status(FOLLOWER).entries_in_memory_bytes, before);
+    let reply = client.read(&mut cluster, FOLLOWER, "key");
+    assert_eq!((reply.outcome, reply.leader), (Outcome::NotLeader, LEADER));
+    cluster.held.clear();
+    cluster.run_until(2_000, Cluster::is_settled_and_up);
+    cluster.assert_replicas_agree();
+}
+
+#[test]
+fn leaders_stay_and_commit_while_most_disks_are_slow() {
+    for delays_ms in [[300, 300, 300], [400, 120, 150], [300, 300, 0]] {
+        let (mut cluster, mut client) = started(1);
+        let terms = |it: &Cluster| it.replicas(LEADER).iter().map(|it| it.term.0).sum::<u64>();
+        let before = terms(&cluster);
+        cluster.write_delays =
+            cluster.ids().into_iter().zip(delays_ms.map(Micros::from_millis)).collect();
+        for _ in 0..3 {
+            let last = send_writes(&mut cluster, &mut client, 200);
+            let outcome = Client::answer(&mut cluster, last, 1_500).map(|reply| reply.outcome);
+            assert_eq!((outcome, terms(&cluster)), (Some(Outcome::Ok), before), "{delays_ms:?}");
+        }
+    }
+}
+
+#[test]
+fn a_core_that_stood_still_does_not_blame_its_disk() {
+    let (mut cluster, mut client) = started(1);
+    cluster.held.insert(FOLLOWER);
+    client.write(&mut cluster, OperationKind::Put, "key", b"later");
+    (0..30).for_each(|_| cluster.round());
+    // The write is now older than the election timeout, but the follower has watched it for only a third of that.
+    cluster.now = cluster.now + Micros::from_millis(75);
+    cluster.round();
+    let before = cluster.brief(FOLLOWER)[0].last_index;
+    client.write(&mut cluster, OperationKind::Put, "key", b"last");
+    assert!(cluster.brief(FOLLOWER)[0].last_index > before, "the follower takes entries");
+}
