@@ -39,6 +39,7 @@ pub(crate) const ORDERS: &[(&str, &[&str])] = &[
         &["shard_map", "balance", "catalogue", "past", "draft", "master", "planning"],
     ),
     ("src/raft_server", &["api", "parts", "protocol", "driver", "sessions", "testing", "io"]),
+    ("src/raft_server/io", &["tls", "tcp", "disk", "host"]),
     (
         "src/reactor",
         &[

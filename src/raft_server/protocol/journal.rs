@@ -9,12 +9,16 @@ use sunstar_raft::hosting::Fitness;
 use sunstar_raft::{Doubt, HardState, Message};
 
 use super::deadline::NEVER;
+use crate::api::config::COMMAND_BYTES_MAX;
 use crate::parts::Record;
 
 /// Bytes of staged entries, past which this host proposes nothing. At twice as many it takes no commands from leaders.
 const STAGED_BYTES_MAX: usize = 16 << 20;
-/// Bytes of entries that a full disk still takes, so that the commands in flight can be committed and reads go on.
+/// Bytes of commands that a full disk still takes, so that those in flight can be committed and reads go on. After the last
+/// of them it takes as much again of the entries that leaders need, and then only votes.
 const RESERVE_BYTES: usize = 4 << 20;
+/// What a write takes of the reserve besides its entries, since a disk writes whole blocks.
+const WRITE_BYTES: usize = 4 << 10;
 /// Election timeouts after a stall in which this host takes no lane over. A slow disk stalls again with its next write.
 const SLOW_TIMEOUTS: u64 = 5;
 
@@ -35,12 +39,13 @@ pub(super) struct Journal {
     after_write: Option<Vec<(GroupId, Sequel)>>,
     ready: VecDeque<(GroupId, Sequel)>,
     staged_bytes: usize,
-    /// When the last write began.
+    /// When the last write began, and since when this host has been running beside it.
     began_at: Time,
+    timed_from: Time,
     is_stalled: bool,
     /// Set during a stall, and for a while after it.
     slow_until: Option<Time>,
-    /// While the disk is full: the bytes of entries that were staged since.
+    /// While the disk is full: the bytes that the log has taken since.
     reserve_used: Option<usize>,
     /// The writes that have completed, and the time that they took.
     pub writes: u64,
@@ -83,7 +88,8 @@ impl Journal {
         if self.after_write.is_some() || self.staged.is_empty() {
             return None;
         }
-        (self.staged_bytes, self.began_at) = (0, now);
+        (self.staged_bytes, self.began_at, self.timed_from) = (0, now, now);
+        self.reserve_used = self.reserve_used.map(|used| used + WRITE_BYTES);
         self.after_write = Some(std::mem::take(&mut self.after_staged));
         Some(std::mem::take(&mut self.staged))
     }
@@ -98,6 +104,10 @@ impl Journal {
     /// Looks at the disk, once in a turn.
     pub(super) fn review(&mut self, now: Time, election_timeout: Micros, is_full: bool) {
         self.reserve_used = is_full.then(|| self.reserve_used.unwrap_or(0));
+        // A host that stood still itself may not have submitted the write, or seen its end.
+        if now.since(self.stalls_at(election_timeout)).0 > election_timeout.0 / 2 {
+            self.timed_from = now;
+        }
         self.is_stalled |= now >= self.stalls_at(election_timeout);
         if self.is_stalled {
             self.slow_until = Some(now + Micros(SLOW_TIMEOUTS * election_timeout.0));
@@ -108,7 +118,7 @@ impl Journal {
     /// When the write in flight comes to count as stalled.
     pub(super) fn stalls_at(&self, election_timeout: Micros) -> Time {
         if self.after_write.is_some() && !self.is_stalled {
-            Fitness::stalls_at(self.began_at, election_timeout)
+            Fitness::stalls_at(self.timed_from, election_timeout)
         } else {
             NEVER
         }
@@ -129,6 +139,8 @@ impl Journal {
     pub(super) fn fitness(&self) -> Fitness {
         if self.is_stalled {
             Fitness::Stalled
+        } else if self.reserve_used >= Some(2 * RESERVE_BYTES + COMMAND_BYTES_MAX) {
+            Fitness::Exhausted
         } else if self.staged_bytes >= 2 * STAGED_BYTES_MAX
             || self.reserve_used >= Some(RESERVE_BYTES)
         {

@@ -171,6 +171,16 @@ fn a_member_whose_disk_hangs_hands_over_and_keeps_a_bounded_log() {
 }
 
 #[test]
+fn a_leader_whose_disk_hangs_serves_reads_if_no_other_can_be_elected() {
+    let cluster = steady::<Date>(2, 1);
+    cluster.block_on(async {
+        cluster.disk(N1).set_hung(true);
+        assert!(cluster.server(N1).await.submit("x").await.unwrap_err().is_unknown());
+        cluster.server(N2).await.read_barrier().await.unwrap();
+    });
+}
+
+#[test]
 fn a_group_whose_disks_are_all_slow_keeps_its_leader_and_takes_commands() {
     let cluster = steady::<Date>(3, 1);
     cluster.block_on(async {

@@ -65,7 +65,14 @@ impl Replica {
                 && self.lanes.iter().all(|lane| lane.raft.configuration().is_incoming(node))
         };
         if context.journal.is_full() || context.journal.is_slow() || self.awaits_sync(context) {
-            return lane.raft.successor(may_lead);
+            // A stalled disk stores no vote. If the others elect nobody without it, this leader had better serve reads.
+            let voters = &lane.raft.configuration().voters;
+            let can_elect =
+                2 * voters.iter().filter(|&&node| may_lead(node)).count() > voters.len();
+            return lane
+                .raft
+                .successor(may_lead)
+                .filter(|_| can_elect || !context.journal.is_slow());
         }
         let preferred = lane.raft.config().preferred_leader.filter(|&node| may_lead(node));
         if self.lanes.len() == 1 {
