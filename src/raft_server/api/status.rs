@@ -52,7 +52,8 @@ impl Status {
 pub enum Phase {
     /// Its storage is empty. It waits for the other founders, or for a member's answer.
     Seeking,
-    /// It is new, or has lost its storage. It takes calls and copies the log, but counts in no majority yet.
+    /// It is new, or has lost its storage. It takes calls and copies the log, but counts in no majority yet. Or its
+    /// group was imported, and it has not seen all founders vote.
     CatchingUp,
     /// It is a voter or a learner like any other.
     Serving,

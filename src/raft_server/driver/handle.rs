@@ -113,7 +113,7 @@ impl HostHandle {
         let query = |state| isolate(|| query(state)).map_err(Error::Rejected);
         self.remote.visit(move |host, done: Done<R>| match host {
             Ok(host) => {
-                host.salvage_then(group, make_empty, Box::new(|it| done(it.and_then(query))))
+                host.salvage_then(group, make_empty, Box::new(|it| done(it.and_then(query))));
             }
             Err(reason) => done(Err(Error::Rejected(reason))),
         })

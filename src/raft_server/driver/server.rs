@@ -152,7 +152,11 @@ impl<M: Replicated> Server<M> {
         members: Members,
     ) -> impl Future<Output = Result<(), Error>> + use<M> {
         ask(|done| {
-            self.call(Call::Change(Change::Members(members).into(), Some(Box::new(expected)), done))
+            self.call(Call::Change(
+                Change::Members(members).into(),
+                Some(Box::new(expected)),
+                done,
+            ));
         })
     }
 

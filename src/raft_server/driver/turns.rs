@@ -234,7 +234,7 @@ impl<S: Storage, T: Transport, C: Clock> Turns<'_, S, T, C> {
         for job in protocol.take_jobs() {
             match job.1 {
                 Job::Send(..) | Job::Receive(..) | Job::Export(..) | Job::Import(..) => {
-                    self.jobs.push(begin(job, false))
+                    self.jobs.push(begin(job, false));
                 }
                 Job::Load(..) | Job::Save(..) | Job::Remove => self.waiting_jobs.push_back(job),
             }

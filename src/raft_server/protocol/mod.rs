@@ -120,14 +120,14 @@ impl Protocol {
                 let vacant = self.check_vacant(import.group);
                 match vacant.and_then(|id| Ok((id, Importing::new(&mut self.context, *import)?))) {
                     Ok((id, importing)) => {
-                        self.insert(id, |context| Group::import(context, id, importing, done))
+                        self.insert(id, |context| Group::import(context, id, importing, done));
                     }
                     Err(error) => done(Err(error)),
                 }
             }
             Request::Delete { group, keeps_tombstone, done } => match self.check_vacant(group) {
                 Ok(id) => {
-                    self.insert(id, |context| Group::delete(context, id, keeps_tombstone, done))
+                    self.insert(id, |context| Group::delete(context, id, keeps_tombstone, done));
                 }
                 Err(error) => done(Err(error)),
             },

@@ -36,7 +36,9 @@ fn founders_that_have_deleted_a_moved_group_found_it_again_only_when_told_to_for
                         .await
                         .unwrap();
                 }
-                old.iter().for_each(|&node| cluster.restart(node));
+                for &node in &old {
+                    cluster.restart(node);
+                }
                 let read = cluster.server(N1).await.read_barrier().await;
                 assert!(if forgets {
                     read.is_ok()
@@ -187,6 +189,7 @@ fn a_restarted_survivor_exports_its_commands_and_sessions_into_a_new_group() {
                 matches!(rejection(importer.submit("fx").await), Reason::NotFound),
                 "it is the only voter"
             );
+            assert_eq!(importer.status().await.unwrap().phase, crate::Phase::CatchingUp);
             for server in [start(N3).await, early, importer] {
                 assert_eq!(server.submit_once(request, "fx").await.unwrap(), Ok(601));
                 assert_eq!(

@@ -12,7 +12,7 @@ use crate::protocol::frame::{Note, Word};
 use crate::testing::ClusterConfig;
 use crate::{GroupConfig, NodeId, Reason};
 
-fn on_disks(test: impl AsyncFn(&DiskCluster)) {
+fn on_disks(test: impl AsyncFn(&DiskCluster) + Copy) {
     for seed in seeds(0..2) {
         let cluster =
             disk_cluster(ClusterConfig { lanes: lanes_of(seed), ..ClusterConfig::new(seed, 3) });

@@ -56,7 +56,7 @@ impl Replica {
                 let mut replies = desk.commands.take_replies(&payload).into_iter();
                 match decoded {
                     Payload::Change(change) => {
-                        self.apply_change(context, change, replies.next())?
+                        self.apply_change(context, change, replies.next())?;
                     }
                     Payload::Commands(commands) => {
                         let (rest, time) = (commands.bytes(), entry.timestamp);

@@ -176,10 +176,10 @@ impl Group {
         let Desk { commands, reads, .. } = &mut self.desk;
         match call {
             Call::Submit(command, done) => {
-                commands.push(context, &bytes[command], Reply::Output(done))
+                commands.push(context, &bytes[command], Reply::Output(done));
             }
             Call::Enqueue(command, done) => {
-                commands.push(context, &bytes[command], Reply::Place(done))
+                commands.push(context, &bytes[command], Reply::Place(done));
             }
             Call::Change(change, expected, done) => {
                 commands.push_change(context, Draft::of_change(&change, expected.as_deref()), done);
