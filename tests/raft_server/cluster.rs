@@ -1,6 +1,7 @@
-//! Processes of the counter, with their directories, addresses and consoles.
+//! Processes of an example, with their directories, addresses and consoles. `tests/disk_map` uses this file too.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -14,12 +15,16 @@ use sunstar_testbed::wait::TIMEOUT;
 use sunstar_testbed::{Process, Signal, Testbed, free_address, wait_until};
 use tempfile::TempDir;
 
+/// Runs the example of the package that is being tested.
 pub(crate) fn testbed() -> Testbed {
-    Testbed::new(env!("CARGO_BIN_EXE_counter"))
+    let example = option_env!("CARGO_BIN_EXE_counter").or(option_env!("CARGO_BIN_EXE_disk_map"));
+    Testbed::new(example.expect("the package has one of the examples"))
 }
 
-/// Nodes 1 to 5, of which those run that were started. Dropping it kills them.
+/// Nodes 1 to 6, of which those run that were started. Dropping it kills them.
 pub(crate) struct Cluster {
+    /// The variables that each node gets at its start.
+    pub environment: BTreeMap<u64, Vec<(&'static str, OsString)>>,
     running: BTreeMap<u64, Running>,
     /// What each node was last started with, after its ID and directory.
     arguments: BTreeMap<u64, Vec<String>>,
@@ -42,9 +47,10 @@ impl Cluster {
     pub(crate) fn new() -> Self {
         let (sender, receiver) = mpsc::channel();
         Self {
+            environment: BTreeMap::new(),
             running: BTreeMap::new(),
             arguments: BTreeMap::new(),
-            addresses: (1..=5).map(|node| (node, free_address())).collect(),
+            addresses: (1..=6).map(|node| (node, free_address())).collect(),
             sender,
             receiver,
             postponed: VecDeque::new(),
@@ -73,6 +79,7 @@ impl Cluster {
         let log = File::options().create(true).append(true).open(self.log(node));
         let mut command = testbed().command();
         command.arg(node.to_string()).arg(self.data(node)).args(&self.arguments[&node]);
+        command.envs(self.environment.get(&node).cloned().unwrap_or_default());
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log.expect("a new file"));
         let mut process = Process::spawn(&mut command).expect("Cargo has built it");
         let (input, output) = (process.take_stdin(), process.take_stdout().expect("piped"));
@@ -88,7 +95,7 @@ impl Cluster {
     /// Sends SIGKILL to these nodes at once. Returns the lines that they had printed and nobody has taken.
     pub(crate) fn kill(&mut self, nodes: &[u64]) -> Vec<(u64, String)> {
         for node in nodes {
-            self.running[node].process.signal(Signal::KILL);
+            self.process(*node).signal(Signal::KILL);
         }
         for node in nodes {
             let status = self.running.remove(node).expect("it runs").process.kill();
@@ -111,12 +118,16 @@ impl Cluster {
         last_lines
     }
 
+    pub(crate) fn process(&self, node: u64) -> &Process {
+        &self.running[&node].process
+    }
+
     pub(crate) fn pause(&self, node: u64) {
-        self.running[&node].process.pause();
+        self.process(node).pause();
     }
 
     pub(crate) fn resume(&self, node: u64) {
-        self.running[&node].process.signal(Signal::CONT);
+        self.process(node).signal(Signal::CONT);
     }
 
     pub(crate) fn wipe(&self, node: u64) {
