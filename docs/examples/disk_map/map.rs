@@ -48,10 +48,16 @@ pub(crate) struct Writer(Arc<Database>);
 impl Map {
     pub(crate) fn open(directory: PathBuf) -> Result<Self> {
         fs::create_dir_all(directory.join(INCOMING))?;
-        let database = open_database(&directory.join(FILE))?;
         for leftover in fs::read_dir(directory.join(INCOMING))? {
             fs::remove_file(leftover?.path())?;
         }
+        let (path, draft) = (directory.join(FILE), directory.join(INCOMING).join(FILE));
+        if !path.try_exists()? {
+            // redb refuses a file whose creation was cut short by a crash.
+            open_database(&draft)?;
+            fs::rename(draft, &path)?;
+        }
+        let database = open_database(&path)?;
         for folder in [directory.clone(), directory.join("..")] {
             File::open(folder)?.sync_all()?;
         }
