@@ -3,7 +3,7 @@
 mod map;
 
 use std::env;
-use std::fs::File;
+use std::fs::{self, File};
 use std::path::Path;
 use std::time::Duration;
 
@@ -74,7 +74,8 @@ fn serve(arguments: &[String]) -> Result<(), BoxError> {
 fn answer(map: &Handle<OnDisk<Sessions<Map>>>, line: &str) -> Result<String, BoxError> {
     let export = |mode, path| -> Result<String, BoxError> {
         let file = File::create_new(path)?;
-        map.export(mode, &file)?;
+        // Half an export would look like a backup, and be in the way of the next attempt.
+        map.export(mode, &file).inspect_err(|_| _ = fs::remove_file(path))?;
         Ok(file.sync_all().map(|()| "ok")?.into())
     };
     Ok(match line.trim().splitn(4, ' ').collect::<Vec<_>>()[..] {
