@@ -37,6 +37,8 @@ pub(crate) struct Map {
     /// The commands since the last commit.
     batch: Option<WriteTransaction>,
     database: Arc<Database>,
+/// The database from before a snapshot was loaded. Closing it takes long, so `drop_snapshot` does that.
+replaced: Option<Arc<Database>>,
     directory: PathBuf,
 }
 
@@ -61,7 +63,7 @@ impl Map {
         for folder in [directory.clone(), directory.join("..")] {
             File::open(folder)?.sync_all()?;
         }
-        Ok(Self { batch: None, database, directory })
+        Ok(Self { batch: None, database, replaced: None, directory })
     }
 
     pub(crate) fn get(&self, key: &str) -> Result<Option<Vec<u8>>> {
@@ -145,23 +147,26 @@ impl DiskStateMachine for Map {
         applied: u64,
     ) -> impl Future<Output = Result<Self>> + 'static {
         let (path, directory) = (self.path_of(id), self.directory.clone());
+let replaced = Some(self.database.clone());
         unblock(move || {
             let last = database.begin_write()?;
             last.open_table(APPLIED)?.insert((), applied)?;
             commit_durably(last)?;
             fs::rename(path, directory.join(FILE))?;
             File::open(&directory)?.sync_all()?;
-            Ok(Self { batch: None, database, directory })
+            Ok(Self { batch: None, database, replaced, directory })
         })
     }
 
     fn drop_snapshot(&mut self, id: SnapshotId) -> impl Future<Output = Result<()>> + 'static {
-        let path = self.path_of(id);
-        unblock(move || match fs::remove_file(path) {
+let (path, replaced) = (self.path_of(id), self.replaced.take());
+unblock(move || {
+drop(replaced);
+match fs::remove_file(path) {
             // Only a snapshot that arrived and was not loaded has a file.
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             removed => Ok(removed?),
-        })
+}})
     }
 }
 

@@ -59,6 +59,19 @@ fn a_restart_executes_only_what_the_machine_lacks() {
     });
 }
 
+#[test]
+fn an_idle_machine_syncs_once() {
+    on_disks(async |cluster| {
+        let before = metrics(cluster, N2).await.snapshots_taken;
+        cluster.server(N2).await.submit("fx").await.unwrap();
+        cluster.sleep(20 * SECOND).await;
+        assert_eq!(
+            (status(cluster, N2).await.snapshot, metrics(cluster, N2).await.snapshots_taken),
+            (61, before + 1)
+        );
+    });
+}
+
 /// The leader can apply nothing before that follower has its snapshot.
 #[test]
 fn a_machine_that_is_ahead_of_its_log_sends_a_snapshot() {

@@ -15,6 +15,9 @@ use crate::api::machine::Position;
 use crate::protocol::context::Context;
 use crate::protocol::payload::{Commands, Payload};
 
+/// Election timeouts without a command, after which a machine on disk syncs.
+const IDLE_TIMEOUTS: u64 = 3;
+
 impl Replica {
     /// Applies as much as this turn may, and answers the reads that it allows.
     pub(super) fn apply(&mut self, context: &mut Context, desk: &mut Desk) -> Result<(), Reason> {
@@ -52,6 +55,9 @@ impl Replica {
         self.snapshots.count_applied(entry.cost());
         match entry.content {
             Content::Commands(payload) => {
+                if self.machine.stored().is_some() {
+                    self.snapshots.idle_at = context.after_timeouts(IDLE_TIMEOUTS);
+                }
                 let decoded = Payload::decode(&payload)?;
                 let mut replies = desk.commands.take_replies(&payload).into_iter();
                 match decoded {

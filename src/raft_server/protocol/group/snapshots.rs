@@ -15,6 +15,7 @@ use crate::api::error::Reason;
 use crate::parts::Record;
 use crate::protocol::calls::Done;
 use crate::protocol::context::Context;
+use crate::protocol::deadline::NEVER;
 use crate::protocol::image::{Contents, Header, Image};
 use crate::protocol::jobs::{Job, Report};
 use crate::protocol::machine::Sink;
@@ -36,6 +37,7 @@ impl Replica {
             && (is_due || !snapshots.waiters.is_empty())
             && !self.applying.is_within_entry()
         {
+            snapshots.idle_at = NEVER;
             snapshots.writing = Writing::Saving(snapshots.log_bytes);
             let contents = self.machine.stored().map_or(Contents::PLAIN, |_| Contents::InMachine);
             let (header, records) =

@@ -27,6 +27,8 @@ pub(crate) struct Snapshots {
     pub log_bytes: u64,
     /// Whether the stored snapshot could not be read. The state in memory is sound, so a new one mends it.
     pub is_unreadable: bool,
+    /// When a machine on disk syncs if no further entry comes, so that a restart need not apply its last commands again.
+    pub idle_at: Time,
     /// After a failure, no snapshot is written before then unless a caller asks.
     pub retry_at: Time,
     /// The callers, each with the place in the merged order that its snapshot must reach.
@@ -63,6 +65,7 @@ impl Snapshots {
             laggards: BTreeMap::new(),
             log_bytes: 0,
             is_unreadable: false,
+            idle_at: NEVER,
             retry_at: Time(0),
             waiters: Vec::new(),
             exports: Vec::new(),
@@ -79,7 +82,7 @@ impl Snapshots {
         let usual = log_share(context).max(self.stored.bytes);
         // Only a snapshot frees the log on a full disk.
         let least = if context.journal.is_full() { usual.min(LOG_BYTES_MIN) } else { usual };
-        self.is_unreadable || self.log_bytes >= least
+        self.is_unreadable || self.log_bytes >= least || context.now >= self.idle_at
     }
 
     /// Whether the log has grown far past the size at which a snapshot was due.
@@ -90,6 +93,7 @@ impl Snapshots {
     pub(crate) fn deadline(&self, context: &Context) -> Time {
         let own = match &self.writing {
             Writing::Nothing if self.is_due(context) => self.retry_at,
+            Writing::Nothing => self.idle_at,
             Writing::Fetching(fetching) => fetching.deadline(),
             _ => NEVER,
         };
