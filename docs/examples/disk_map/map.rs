@@ -37,8 +37,8 @@ pub(crate) struct Map {
     /// The commands since the last commit.
     batch: Option<WriteTransaction>,
     database: Arc<Database>,
-/// The database from before a snapshot was loaded. Closing it takes long, so `drop_snapshot` does that.
-replaced: Option<Arc<Database>>,
+    /// The database from before a snapshot was loaded. Closing it takes long, so `drop_snapshot` does that.
+    replaced: Option<Arc<Database>>,
     directory: PathBuf,
 }
 
@@ -147,7 +147,7 @@ impl DiskStateMachine for Map {
         applied: u64,
     ) -> impl Future<Output = Result<Self>> + 'static {
         let (path, directory) = (self.path_of(id), self.directory.clone());
-let replaced = Some(self.database.clone());
+        let replaced = Some(self.database.clone());
         unblock(move || {
             let last = database.begin_write()?;
             last.open_table(APPLIED)?.insert((), applied)?;
@@ -159,14 +159,15 @@ let replaced = Some(self.database.clone());
     }
 
     fn drop_snapshot(&mut self, id: SnapshotId) -> impl Future<Output = Result<()>> + 'static {
-let (path, replaced) = (self.path_of(id), self.replaced.take());
-unblock(move || {
-drop(replaced);
-match fs::remove_file(path) {
-            // Only a snapshot that arrived and was not loaded has a file.
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            removed => Ok(removed?),
-}})
+        let (path, replaced) = (self.path_of(id), self.replaced.take());
+        unblock(move || {
+            drop(replaced);
+            match fs::remove_file(path) {
+                // Only a snapshot that arrived and was not loaded has a file.
+                Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+                removed => Ok(removed?),
+            }
+        })
     }
 }
 

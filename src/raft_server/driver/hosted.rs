@@ -6,8 +6,8 @@ use std::rc::Rc;
 use crate::api::disk_machine::SnapshotId;
 use crate::api::error::Reason;
 use crate::api::machine::{BoxError, MemberChange, Position, StateMachine};
-use crate::protocol::calls::OutputDone;
 use crate::protocol::machine::{Machine, Sink, Source, Step};
+use crate::protocol::output::OutputDone;
 
 pub(crate) struct Hosted<M> {
     /// For the server, whose callers read it between turns.

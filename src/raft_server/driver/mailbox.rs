@@ -9,7 +9,8 @@ use std::task::{Context, Poll, Waker};
 
 use crate::api::config::COMMAND_BYTES_MAX;
 use crate::api::error::{Error, Reason};
-use crate::protocol::calls::{Done, OutputDone, OutputSlot, Request, Requests};
+use crate::protocol::calls::{Done, Request, Requests};
+use crate::protocol::output::{OutputDone, OutputSlot};
 
 #[derive(Default)]
 pub(super) struct Mailbox {

@@ -14,8 +14,8 @@ use crate::api::disk_machine::{DiskStateMachine, OnDisk, RecordReader, RecordWri
 use crate::api::error::{Error, Reason};
 use crate::api::machine::{BoxError, MemberChange, Position};
 use crate::parts::StorageError;
-use crate::protocol::calls::OutputDone;
 use crate::protocol::machine::{Machine, Sink, Source, Step};
+use crate::protocol::output::OutputDone;
 
 type Work<T> = Pin<Box<dyn Future<Output = Result<T, BoxError>>>>;
 

@@ -1,6 +1,5 @@
 //! What callers ask of the protocol, each with the callback that takes its answer.
 
-use std::any::Any;
 use std::cell::OnceCell;
 use std::ops::Range;
 use std::rc::Rc;
@@ -10,6 +9,7 @@ use sunstar_base::GroupId;
 
 use super::export::Import;
 use super::machine::Machine;
+use super::output::OutputDone;
 use super::roster::Change;
 use crate::api::config::GroupConfig;
 use crate::api::error::{Error, Reason};
@@ -20,36 +20,6 @@ use crate::api::status::Status;
 
 /// Takes a call's answer. It runs within a turn, so it may only store the answer and wake somebody.
 pub(crate) type Done<T> = Box<dyn FnOnce(Result<T, Error>)>;
-
-/// Takes a command's output, out of an `Option` of the state machine's `Output`, under the rule of [`Done`].
-pub(crate) trait OutputSlot {
-    fn fill(&self, output: Result<&mut dyn Any, Error>);
-}
-
-/// The duty to fill a slot once. The caller shares the slot, which saves each command the allocation of a callback.
-pub(crate) struct OutputDone(Option<Rc<dyn OutputSlot>>);
-
-impl OutputDone {
-    #[inline]
-    pub(crate) fn new(slot: Rc<dyn OutputSlot>) -> Self {
-        Self(Some(slot))
-    }
-
-    #[inline]
-    pub(crate) fn give(mut self, output: Result<&mut dyn Any, Error>) {
-        self.0.take().expect("only this and the drop take it").fill(output);
-    }
-}
-
-/// The host's future was dropped, or has panicked.
-impl Drop for OutputDone {
-    #[inline]
-    fn drop(&mut self) {
-        if let Some(slot) = self.0.take() {
-            slot.fill(Err(Error::Unknown(Reason::Stopped)));
-        }
-    }
-}
 
 /// The calls of one turn.
 #[derive(Default)]

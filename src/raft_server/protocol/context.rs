@@ -26,7 +26,7 @@ pub(super) type Stopwatch = Box<dyn Fn() -> Time>;
 /// The transport's check of an address.
 pub(super) type AddressRule = fn(&Address) -> Result<(), String>;
 
-pub(super) struct Context {
+pub(crate) struct Context {
     pub config: HostConfig,
     pub election_timeout: Micros,
     pub heartbeat_interval: Micros,

@@ -4,7 +4,7 @@
 
 use std::pin::Pin;
 
-use super::calls::OutputDone;
+use super::output::OutputDone;
 use crate::api::disk_machine::SnapshotId;
 use crate::api::error::Reason;
 use crate::api::machine::{BoxError, MemberChange, Position};

@@ -19,6 +19,7 @@ mod journal;
 mod link;
 pub(crate) mod machine;
 mod outbox;
+pub(crate) mod output;
 pub(crate) mod panics;
 mod payload;
 mod peers;

@@ -7,8 +7,8 @@ use std::rc::Rc;
 use crate::api::disk_machine::SnapshotId;
 use crate::api::error::Reason;
 use crate::api::machine::{BoxError, MemberChange, Position};
-use crate::protocol::calls::OutputDone;
 use crate::protocol::machine::{Machine, Sink, Source};
+use crate::protocol::output::OutputDone;
 
 #[derive(Default)]
 pub(super) struct Ledger {

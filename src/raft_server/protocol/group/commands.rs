@@ -18,9 +18,10 @@ use std::collections::BTreeMap;
 use sunstar_base::{Bytes, Index, Micros, Term, Time};
 
 use crate::api::error::{Error, Reason};
-use crate::protocol::calls::{Done, OutputDone};
+use crate::protocol::calls::Done;
 use crate::protocol::context::Context;
 use crate::protocol::deadline::NEVER;
+use crate::protocol::output::OutputDone;
 use crate::protocol::payload::{Draft, Ticket};
 
 /// An entry of this many bytes takes no further command.

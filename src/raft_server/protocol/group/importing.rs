@@ -33,10 +33,7 @@ pub(crate) struct Importing {
 }
 
 impl Importing {
-    pub(in crate::protocol) fn new(
-        context: &mut Context,
-        import: Import,
-    ) -> Result<Self, ConfigError> {
+    pub(crate) fn new(context: &mut Context, import: Import) -> Result<Self, ConfigError> {
         let Founding { members, lanes } = import.founding.clone();
         check_founder(context, &members)?;
         let alone = Members::new([(context.node(), &context.config.address)]);
