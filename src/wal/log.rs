@@ -355,7 +355,9 @@ impl Log {
 
     fn spares_within(&self, files_max: u64) -> usize {
         let spares = files_max.saturating_sub(self.live_segments() as u64);
-        usize::try_from(spares.saturating_add(SPARES_MAX)).unwrap_or(usize::MAX)
+        // A file that is being made has its full size already, and beside an idle log its zeros take long.
+        let usual = SPARES_MAX - u64::from(self.pool.asked().is_some());
+        usize::try_from(spares.saturating_add(usual)).unwrap_or(usize::MAX)
     }
 
     /// Entries of `group` up to `index` are covered by a durable snapshot. Segments that no group

@@ -151,4 +151,16 @@ mod tests {
         reserve.snapshot_made();
         assert!(wanted(reserve, log, Time(0) + RETRY_AFTER).is_some());
     }
+
+    #[test]
+    fn a_segment_that_is_being_made_counts_among_the_spares_that_are_kept() {
+        let (reserve, log) = &mut cramped();
+        let asked = wanted(reserve, log, Time(0) + RETRY_AFTER).unwrap();
+        for id in 100..109 {
+            log.keep_spare(SegmentId(id));
+        }
+        assert_eq!(std::iter::from_fn(|| log.give_back_beyond(2)).count(), 6);
+        reserve.segment_ready(log, asked);
+        assert_eq!(log.give_back_beyond(2), None);
+    }
 }
