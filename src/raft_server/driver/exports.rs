@@ -124,7 +124,7 @@ impl HostHandle {
 
 struct PartReader<R> {
     input: R,
-    /// Of all parts so far, so that one that is missing or out of order shows.
+    /// The CRC32C of all parts read so far, which also reveals a part that is missing or out of order.
     checksum: u32,
 }
 

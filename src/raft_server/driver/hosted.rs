@@ -10,9 +10,9 @@ use crate::protocol::machine::{Machine, Sink, Source, Step};
 use crate::protocol::output::OutputDone;
 
 pub(crate) struct Hosted<M> {
-    /// For the server, whose callers read it between turns.
+    /// The user's state machine, which the server's callers read between turns.
     pub state: Rc<RefCell<M>>,
-    /// The same state, for the protocol.
+    /// The user's state machine without its type, as the protocol calls it.
     pub machine: Rc<dyn Machine>,
 }
 
