@@ -8,6 +8,9 @@ use sunstar_base::{Micros, Time};
 
 use super::super::{Entry, EntryKind, MessageBody};
 
+/// For how many election timeouts after a stall a replica stays unfit to lead.
+const UNFIT_TIMEOUTS: u64 = 5;
+
 /// How much work a replica can take. Each level declines all that the one before it does.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fitness {
@@ -28,6 +31,11 @@ impl Fitness {
     /// When a log write that began at `began` counts as stalled. By then an election costs less than waiting.
     pub fn stalls_at(began: Time, election_timeout: Micros) -> Time {
         began + election_timeout
+    }
+
+    /// Until when a replica whose disk was stalled at `stalled` is unfit. A slow disk stalls again with its next write.
+    pub fn unfit_until(stalled: Time, election_timeout: Micros) -> Time {
+        stalled + Micros(UNFIT_TIMEOUTS * election_timeout.0)
     }
 
     /// Whether a message is to be dropped as if it were lost.

@@ -19,8 +19,6 @@ const STAGED_BYTES_MAX: usize = 16 << 20;
 const RESERVE_BYTES: usize = 4 << 20;
 /// What a write takes of the reserve besides its entries, since a disk writes whole blocks.
 const WRITE_BYTES: usize = 4 << 10;
-/// Election timeouts after a stall in which this host takes no lane over. A slow disk stalls again with its next write.
-const SLOW_TIMEOUTS: u64 = 5;
 
 /// What a group does once all records before it are durable.
 pub(super) enum Sequel {
@@ -110,7 +108,7 @@ impl Journal {
         }
         self.is_stalled |= now >= self.stalls_at(election_timeout);
         if self.is_stalled {
-            self.slow_until = Some(now + Micros(SLOW_TIMEOUTS * election_timeout.0));
+            self.slow_until = Some(Fitness::unfit_until(now, election_timeout));
         }
         self.slow_until.take_if(|until| *until <= now);
     }

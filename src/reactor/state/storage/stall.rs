@@ -8,9 +8,6 @@ use sunstar_base::{Micros, Time};
 use sunstar_raft::hosting::Fitness;
 use sunstar_wal::Log;
 
-/// For how many election timeouts after a stall a core reports itself unfit to lead.
-const UNFIT_TIMEOUTS: u64 = 5;
-
 /// How often in one election timeout a core looks at a write in flight, at least.
 const LOOKS_PER_TIMEOUT: u64 = 4;
 
@@ -45,7 +42,7 @@ impl DiskStall {
             return begins;
         }
         if self.since.take().is_some() {
-            self.recent_until = now + Micros(UNFIT_TIMEOUTS * election_timeout.0);
+            self.recent_until = Fitness::unfit_until(now, election_timeout);
         }
         // Records that wait for a segment are not in flight yet, and go into the next batch.
         let batch = durable + log.in_flight().max(1) as u64;
