@@ -54,11 +54,6 @@ impl LogClock {
         WallTime(self.shown.0.saturating_add(now.since(self.at).0))
     }
 
-    /// Whether the clock includes every outage.
-    pub const fn has_counted(&self) -> bool {
-        self.has_counted
-    }
-
     /// The moment at which the clock shows `time`; a past one if it does already.
     pub fn when(&self, time: WallTime) -> Time {
         Time((self.at.0.saturating_add(time.0)).saturating_sub(self.shown.0))

@@ -38,7 +38,7 @@ impl GroupTime {
 
     /// Whether the count includes every outage.
     pub(crate) fn has_counted(&self) -> bool {
-        self.log_clock.has_counted()
+        self.log_clock.has_counted
     }
 
     /// During a pause, the bytes of data that eviction has to leave. Clients of other nodes may still write, and get room.
