@@ -16,16 +16,10 @@
 //! Only timing depends on this: to the reactor, a held request is one that the network delayed.
 
 use sunstar_base::{AlignedBuf, Micros, Time};
+use sunstar_raft::hosting::RoundTime;
 
 use crate::system::Wait;
 
-/// How long a request is held, at most.
-const HOLD_MAX: Micros = Micros::from_millis(1);
-/// The longest round for which gathering pays. Slower rounds are bound by the network or the disk,
-/// so it is better to overlap them.
-const ROUND_TIME_MAX: Micros = Micros::from_millis(2);
-/// The most bytes of requests that are held. More are worth a round of their own.
-const BYTES_MAX: usize = 64 << 10;
 /// The longest that a client of a crowd may stay away and still count as closed-loop.
 const CROWD_ABSENCE_MAX: Micros = Micros::from_millis(2);
 /// The score from which a client counts as closed-loop. It goes up to twice that.
@@ -55,9 +49,9 @@ pub(super) struct Gather<C> {
     /// The previous round, timed from its beginning, with the clients that have no answer yet.
     in_flight: Round,
     wave: Wave,
-    round_time: Average,
-    /// The time between requests.
-    interval: Average,
+    round_time: RoundTime,
+    /// The time between requests, averaged like that of a round.
+    interval: RoundTime,
     last_request: Time,
 }
 
@@ -84,10 +78,6 @@ struct Wave {
     away: u32,
     until: Time,
 }
-
-/// A moving average over about 64 spans.
-#[derive(Debug, Default)]
-struct Average(u64);
 
 impl<C: Copy> Gather<C> {
     pub(super) fn new() -> Self {
@@ -127,7 +117,7 @@ impl<C: Copy> Gather<C> {
         let per_round = if habit.answered.is_none() { 1 } else { 2 };
         self.observe(now, habit);
         let is_crowded = self.is_crowded(per_round);
-        let fits = self.held.bytes.len() + request.len() <= BYTES_MAX;
+        let fits = self.held.bytes.len() + request.len() <= RoundTime::BYTES_MAX;
         self.is_urgent = !((habit.is_closed_loop() || is_crowded) && fits && self.due() > now);
         if !self.is_urgent {
             self.held.push(client, request);
@@ -191,7 +181,7 @@ impl<C: Copy> Gather<C> {
 
     /// When the next round begins if nothing else happens.
     fn due(&self) -> Time {
-        let latest = self.next.since + HOLD_MAX;
+        let latest = self.next.since + RoundTime::HOLD_MAX;
         match (self.in_flight.clients, self.wave.away) {
             _ if self.is_urgent || !self.pays() => Time(0),
             (0, 0) => Time(0),
@@ -207,24 +197,13 @@ impl<C: Copy> Gather<C> {
     }
 
     fn pays(&self) -> bool {
-        self.round_time.get() <= ROUND_TIME_MAX
+        self.round_time.is_short()
     }
 }
 
 impl Habit {
     const fn is_closed_loop(&self) -> bool {
         self.score >= CLOSED_LOOP
-    }
-}
-
-impl Average {
-    fn note(&mut self, span: Micros) {
-        // One stall must not outweigh many rounds.
-        self.0 = self.0 - self.get().0 + span.0.min(ROUND_TIME_MAX.0 * 3 / 2);
-    }
-
-    const fn get(&self) -> Micros {
-        Micros(self.0 / 64)
     }
 }
 

@@ -4,8 +4,10 @@
 
 mod fitness;
 mod log_clock;
+mod round_time;
 mod window;
 
 pub use fitness::Fitness;
 pub use log_clock::{LogClock, lower_middle};
+pub use round_time::RoundTime;
 pub use window::Window;

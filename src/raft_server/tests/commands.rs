@@ -11,7 +11,7 @@ use super::{
     status,
 };
 use crate::protocol::frame::{Note, Word};
-use crate::testing::{Cluster, ClusterConfig};
+use crate::testing::{Cluster, ClusterConfig, Conditions};
 use crate::{COMMAND_BYTES_MAX, Error, Lease, Reason};
 
 #[test]
@@ -228,4 +228,31 @@ fn a_call_without_a_timeout_waits_for_the_majority() {
             assert!(matches!(calls.await, (Ok(1), Ok(()))));
         });
     }
+}
+
+/// Lets four callers submit on a quick cluster, with a pause after each answer. Returns the entries for 400 commands.
+fn entries_of_four_callers(pause_micros_max: u64) -> u64 {
+    let mut config = ClusterConfig::new(1, 3);
+    config.host.log_bytes = 1 << 20;
+    let cluster = Cluster::with_config(config, Store::default);
+    let latency = Duration::from_micros(100)..=Duration::from_micros(200);
+    cluster.nodes().into_iter().for_each(|node| cluster.disk(node).set_latency(latency.clone()));
+    cluster.network().set_conditions(Conditions { latency, ..Conditions::default() });
+    cluster.block_on(async {
+        let server = cluster.settle().await.remove(0);
+        let call = async || {
+            for _ in 0..100 {
+                server.submit("kx").await.expect("the group works");
+                cluster.sleep(Duration::from_micros(cluster.random(pause_micros_max))).await;
+            }
+        };
+        future::zip(future::zip(call(), call()), future::zip(call(), call())).await;
+        status(&cluster, N1).await.lanes[0].last_index
+    })
+}
+
+#[test]
+fn closed_loop_callers_share_entries_and_those_that_pause_are_not_held() {
+    let (closed, pausing) = (entries_of_four_callers(100), entries_of_four_callers(10_000));
+    assert!(closed < 150 && pausing >= 395, "{closed} and {pausing} entries");
 }

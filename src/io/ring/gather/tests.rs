@@ -86,7 +86,7 @@ fn whatever_clients_do_no_request_is_held_for_long() {
     for seed in 0..20 {
         let mut random = fastrand::Rng::with_seed(seed);
         let outcome = run(random.usize(2..40), random.u64(50..2_000), |_, _| 1 << random.u32(..13));
-        assert!(outcome.held_max <= HOLD_MAX, "seed {seed}: {outcome:?}");
+        assert!(outcome.held_max <= RoundTime::HOLD_MAX, "seed {seed}: {outcome:?}");
     }
 }
 

@@ -59,7 +59,7 @@ impl Replica {
                     self.snapshots.idle_at = context.after_timeouts(IDLE_TIMEOUTS);
                 }
                 let decoded = Payload::decode(&payload)?;
-                let mut replies = desk.commands.take_replies(&payload).into_iter();
+                let mut replies = desk.commands.take_replies(context.now, &payload).into_iter();
                 match decoded {
                     Payload::Change(change) => {
                         self.apply_change(context, change, replies.next())?;
@@ -94,11 +94,11 @@ impl Replica {
                 }
                 None => None,
             };
-            result = self.machine.apply(
-                command,
-                Position { index: self.commands, time: entry.time },
-                done,
-            );
+            let position = Position { index: self.commands, time: entry.time };
+            // A result is large. Copying it after each command would wait for the machine's stores to reach memory.
+            if let Err(reason) = self.machine.apply(command, position, done) {
+                result = Err(reason);
+            }
             if result.is_err() || context.is_turn_overdue() {
                 self.applying.budget = 0;
                 break;

@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{Bytes, Index, Micros, Term, Time};
 
+use super::gather::Gather;
 use crate::api::error::{Error, Reason};
 use crate::protocol::calls::Done;
 use crate::protocol::context::Context;
@@ -62,6 +63,7 @@ pub(super) struct Commands {
     held_until: Time,
     /// No batch times out before then.
     expires_at: Time,
+    gather: Gather,
 }
 
 /// The commands of one entry.
@@ -79,6 +81,7 @@ struct Sent {
     batch: Batch,
     lane: u16,
     term: Term,
+    at: Time,
     /// Its entry, once that is committed.
     index: Option<Index>,
     /// Whether Raft has stopped following it: it is committed, or Raft cannot tell.
@@ -100,6 +103,7 @@ impl Commands {
             last_size: (0, 0),
             held_until: Time(0),
             expires_at: NEVER,
+            gather: Gather::default(),
         }
     }
 
@@ -111,8 +115,15 @@ impl Commands {
         !self.queued.is_empty()
     }
 
+    /// No queued batch is sent before then.
     pub(super) fn held_until(&self) -> Time {
-        self.held_until
+        let oldest = self.sent.first_key_value().map(|(_, sent)| sent.at);
+        let open = self
+            .queued
+            .first_key_value()
+            .filter(|(_, batch)| self.queued.len() == 1 && batch.draft.holds_commands());
+        open.map_or(Time(0), |(_, batch)| self.gather.due(batch.draft.len(), oldest))
+            .max(self.held_until)
     }
 
     pub(super) fn expires_at(&self) -> Time {
@@ -120,6 +131,7 @@ impl Commands {
     }
 
     pub(super) fn push(&mut self, context: &Context, command: &[u8], reply: Reply) {
+        self.gather.submitted(context.now);
         // A command shares its batch's deadline, which must be nearly its own.
         let earliest = context.request_deadline() - Micros(context.request_timeout.0 / 128);
         let takes = |batch: &Batch| {
@@ -160,19 +172,22 @@ impl Commands {
 
     /// The entry of the batch that may be sent next.
     pub(super) fn next_draft(&self, now: Time) -> Option<&[u8]> {
-        let may_send = now >= self.held_until && self.sent_bytes < SENT_BYTES_MAX;
+        let may_send = now >= self.held_until() && self.sent_bytes < SENT_BYTES_MAX;
         self.queued.first_key_value().filter(|_| may_send).map(|(_, batch)| batch.draft.bytes())
     }
 
     /// Takes the next batch for a lane in this term. Returns the attempt's number, and the entry's bytes.
-    pub(super) fn send(&mut self, lane: u16, term: Term) -> (u64, Bytes) {
+    pub(super) fn send(&mut self, now: Time, lane: u16, term: Term) -> (u64, Bytes) {
         let (_, mut batch) = self.queued.pop_first().expect("`next_draft` has found one");
         self.attempts += 1;
         self.last_size = (batch.draft.len().min(BATCH_BYTES), batch.replies.len());
         let ticket = Ticket { origin: self.origin, attempt: self.attempts };
         let payload = Bytes::copy_of(batch.draft.stamped(ticket));
         self.sent_bytes += payload.len();
-        self.sent.insert(ticket.attempt, Sent { batch, lane, term, index: None, is_left: false });
+        self.sent.insert(
+            ticket.attempt,
+            Sent { batch, lane, term, at: now, index: None, is_left: false },
+        );
         (ticket.attempt, payload)
     }
 
@@ -256,8 +271,12 @@ impl Commands {
     }
 
     /// Who waits for the commands of an entry that is being applied; nobody if it is another member's.
-    pub(super) fn take_replies(&mut self, payload: &[u8]) -> Vec<Reply> {
-        let batch = self.own_attempt(payload).and_then(|attempt| self.take_sent(attempt));
+    pub(super) fn take_replies(&mut self, now: Time, payload: &[u8]) -> Vec<Reply> {
+        let Some(attempt) = self.own_attempt(payload) else { return Vec::new() };
+        if let Some(sent) = self.sent.get(&attempt) {
+            self.gather.answered(now, sent.at, sent.batch.replies.len());
+        }
+        let batch = self.take_sent(attempt);
         batch.map_or_else(Vec::new, |batch| self.release(batch))
     }
 

@@ -11,6 +11,7 @@ mod commands;
 mod deletion;
 mod desk;
 mod exporting;
+mod gather;
 mod importing;
 mod inauguration;
 mod intake;

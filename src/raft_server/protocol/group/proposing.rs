@@ -51,7 +51,7 @@ impl Replica {
             };
             let stamp = self.stamp(context, at);
             let Lane { number, raft, output, .. } = &mut self.lanes[at];
-            let (attempt, payload) = commands.send(*number, raft.term());
+            let (attempt, payload) = commands.send(context.now, *number, raft.term());
             raft.submit(context.now, stamp, payload, WaitFor::Committed, attempt, output);
         }
         let Lane { raft, output, .. } = &mut self.lanes[at];
