@@ -9,6 +9,7 @@ import argparse
 import json
 import os
 import re
+import shutil
 import socket
 import subprocess
 import tempfile
@@ -96,6 +97,13 @@ def main() -> None:
             add_host(addresses[3], "join", addresses[0])
             extra.update(append_until_ready(hosts[0], hosts[3]))
         require(hosts[3].reported["received_bytes"] < 1.1 * options.megabytes * MB, "the joiner received too much")
+        with step("join under load", hosts) as extra:
+            hosts[3].kill()
+            time.sleep(0.5)
+            shutil.rmtree(Path(directory, "data4"))
+            hosts[3].start()
+            extra.update(fill_until_ready(hosts[0], hosts[3], len(keys)))
+        require(hosts[3].reported["snapshots_installed"] == 1, "the joiner needed another snapshot")
         with step("read back", hosts[3:]):
             for key in keys:
                 require(hosts[3].ask(f"get {key}") == value_of(key), f"the joiner's key {key} is wrong")
@@ -145,6 +153,18 @@ def append_until_ready(member: Host, joiner: Host) -> dict[str, float]:
             count, longest = count + 1, max(longest, time.monotonic() - began)
         read.result()
     return {"appends": count, "longest_append_s": round(longest, 3)}
+
+
+def fill_until_ready(member: Host, joiner: Host, first: int) -> dict[str, float]:
+    """Adds large values, one at a time, until the joiner serves a read."""
+    key = first
+    with ThreadPoolExecutor() as pool:
+        read = pool.submit(joiner.ask, "get none")
+        while not read.done() and (key - first) * VALUE_BYTES < 2 * MEMORY_MAX:
+            fill(member, range(key, key + 20))
+            key += 20
+        read.result()
+    return {"added_bytes": (key - first) * VALUE_BYTES}
 
 
 def make_certificates(directory: Path) -> None:

@@ -34,8 +34,8 @@ pub struct HostConfig {
     /// Bytes of log after which snapshots are taken, shared evenly by the host's groups: 64 MiB. A group also waits
     /// until its log is as large as its last snapshot.
     pub log_bytes: u64,
-    /// Bytes of log that a leader with a machine on disk keeps in memory while a member fetches its snapshot: 1 GiB. If
-    /// more is written meanwhile, that member needs another snapshot.
+    /// Bytes of log that a leader with a machine on disk keeps while a member fetches its snapshot: 1 GiB. If
+    /// more is written meanwhile, that member needs another snapshot. The bundled storage keeps this log on disk.
     pub catch_up_bytes_max: u64,
     /// Bytes of unanswered calls of one group, past which it rejects further ones: 64 MiB.
     pub pending_bytes_max: usize,

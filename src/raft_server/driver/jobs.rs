@@ -38,6 +38,18 @@ impl<S: Storage> Worker<'_, S> {
                 self.export(export, front, source, wanted).await
             }
             Job::Import(header, chunks) => Report::Save(self.import(*header, chunks).await),
+            Job::Spill(lane, entries) => {
+                let spilled = self.storage.spill(entries).await.inspect_err(|error| {
+                    tracing::warn!(group = %self.group, "keeping a follower's entries in memory: {error}");
+                });
+                Report::Spill(lane, spilled.unwrap_or_default())
+            }
+            Job::Recall(lane, request, spill) => {
+                let entries = spill.read(request.from).await.inspect_err(|error| {
+                    tracing::warn!(group = %self.group, "a follower needs another snapshot: {error}");
+                });
+                Report::Recall(lane, request, entries.unwrap_or_default())
+            }
             Job::Remove => {
                 Report::Remove(self.storage.remove_snapshot(self.group).await.map_err(Reason::from))
             }

@@ -236,7 +236,9 @@ impl<S: Storage, T: Transport, C: Clock> Turns<'_, S, T, C> {
                 Job::Send(..) | Job::Receive(..) | Job::Export(..) | Job::Import(..) => {
                     self.jobs.push(begin(job, false));
                 }
-                Job::Load(..) | Job::Save(..) | Job::Remove => self.waiting_jobs.push_back(job),
+                Job::Load(..) | Job::Save(..) | Job::Remove | Job::Spill(..) | Job::Recall(..) => {
+                    self.waiting_jobs.push_back(job);
+                }
             }
         }
         let free = DISK_JOBS_MAX - self.jobs.iter().filter(|job| job.is_counted).count();

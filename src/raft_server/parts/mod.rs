@@ -10,7 +10,9 @@ mod transport;
 
 pub use clock::Clock;
 pub use detector::{FailureDetector, TimeoutDetector};
-pub use storage::{CHUNK_BYTES_MAX, Record, SnapshotReader, SnapshotWriter, Storage, StoredLog};
+pub use storage::{
+    CHUNK_BYTES_MAX, Record, SnapshotReader, SnapshotWriter, Spill, Storage, StoredLog,
+};
 pub use sunstar_base::{Bytes, Index, Micros, Term, Time};
 pub use sunstar_raft::{Doubt, Entry, EntryKind, HardState};
 pub use transport::{Arrival, FRAME_BYTES_MAX, Transport};

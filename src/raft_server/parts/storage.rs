@@ -1,5 +1,7 @@
 //! Where logs and snapshots are kept.
 
+use std::pin::Pin;
+
 use sunstar_base::{GroupId, Index, Term};
 use sunstar_raft::{Doubt, Entry, HardState};
 
@@ -57,6 +59,18 @@ pub trait Storage: 'static {
     /// Removes the group's snapshot durably, if it has one.
     fn remove_snapshot(&self, group: GroupId) -> impl Future<Output = Result<(), StorageError>>;
 
+    /// Keeps consecutive entries outside the memory, until the result is dropped. They need not survive a crash.
+    ///
+    /// A leader spills what is written while a member fetches the snapshot of a machine on disk. After `None`, which is
+    /// the default, or after an error, it keeps the entries in memory.
+    fn spill(
+        &self,
+        entries: Vec<Entry>,
+    ) -> impl Future<Output = Result<Option<Box<dyn Spill>>, StorageError>> {
+        drop(entries);
+        async { Ok(None) }
+    }
+
     /// Releases the storage, so that it can be opened again. The host calls it last.
     fn close(self) -> impl Future<Output = Result<(), StorageError>>
     where
@@ -79,6 +93,15 @@ pub trait SnapshotWriter: 'static {
 pub trait SnapshotReader: 'static {
     /// Returns the next chunk, or `None` once the snapshot is known to be complete.
     fn read(&mut self) -> impl Future<Output = Result<Option<Vec<u8>>, StorageError>>;
+}
+
+/// The entries of one call of [`Storage::spill`].
+pub trait Spill: 'static {
+    /// Returns the entry at `from`, which is one of them, and about a megabyte of those that follow it.
+    fn read(
+        &self,
+        from: Index,
+    ) -> Pin<Box<dyn Future<Output = Result<Vec<Entry>, StorageError>> + '_>>;
 }
 
 /// One change of a log. [`StoredLog::apply`] defines the effect of each.

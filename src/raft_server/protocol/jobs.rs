@@ -7,13 +7,14 @@ use std::task::{Context, Poll, Waker};
 
 use futures_channel::mpsc;
 use sunstar_base::GroupId;
+use sunstar_raft::{EntriesRequest, Entry};
 
 use super::calls::Export;
 use super::image::{Header, Image};
 use super::machine::{Machine, Sink, Source};
 use crate::api::disk_machine::SnapshotId;
 use crate::api::error::Reason;
-use crate::parts::StoredLog;
+use crate::parts::{Spill, StoredLog};
 
 /// The snapshots that a host sends at a time, and that it receives. Each holds a file and a few chunks.
 const TRANSFERS_MAX: usize = 8;
@@ -35,6 +36,10 @@ pub(crate) enum Job {
     /// Stores a caller's chunks after the header. It reports as `Save`.
     Import(Box<Header>, mpsc::Receiver<Vec<u8>>),
     Remove,
+    /// Moves entries of the lane at this position out of memory.
+    Spill(usize, Vec<Entry>),
+    /// Reads spilled entries back for a follower.
+    Recall(usize, EntriesRequest, Rc<dyn Spill>),
 }
 
 /// A group's snapshot and its logs. A tombstone comes without logs.
@@ -48,6 +53,10 @@ pub(crate) enum Report {
     Send(Result<(), Reason>),
     Export,
     Remove(Result<(), Reason>),
+    /// `None` if the entries must stay in memory.
+    Spill(usize, Option<Box<dyn Spill>>),
+    /// Without entries if they cannot be read.
+    Recall(usize, EntriesRequest, Vec<Entry>),
 }
 
 /// Tells a job whether its group still wants it. The group holds the `Rc`.
@@ -83,7 +92,7 @@ impl Transfers {
         let groups = match report {
             Report::Send(_) => &mut self.sending,
             Report::Receive(_) => &mut self.receiving,
-            Report::Load(_) | Report::Save(_) | Report::Export | Report::Remove(_) => return,
+            _ => return,
         };
         let at = groups.iter().position(|&it| it == group).expect("counted when it began");
         groups.swap_remove(at);

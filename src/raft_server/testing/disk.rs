@@ -3,15 +3,17 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use sunstar_base::GroupId;
+use sunstar_base::{GroupId, Index};
 
 use super::simulation::Simulation;
 use crate::parts::{
-    CHUNK_BYTES_MAX, Record, SnapshotReader, SnapshotWriter, Storage, StorageError, StoredLog,
+    CHUNK_BYTES_MAX, Entry, Record, SnapshotReader, SnapshotWriter, Spill, Storage, StorageError,
+    StoredLog,
 };
 
 const RESERVE_BYTES: usize = 16 << 20;
@@ -255,6 +257,33 @@ impl Storage for MemoryStorage {
         self.0.delay().await;
         self.0.0.snapshots.borrow_mut().remove(&group);
         Ok(())
+    }
+
+    async fn spill(&self, entries: Vec<Entry>) -> Result<Option<Box<dyn Spill>>, StorageError> {
+        self.0.write_snapshot().await?;
+        Ok(Some(Box::new(MemorySpill { disk: self.0.clone(), entries })))
+    }
+}
+
+struct MemorySpill {
+    disk: Disk,
+    entries: Vec<Entry>,
+}
+
+impl Spill for MemorySpill {
+    fn read(
+        &self,
+        from: Index,
+    ) -> Pin<Box<dyn Future<Output = Result<Vec<Entry>, StorageError>> + '_>> {
+        Box::pin(async move {
+            self.disk.delay().await;
+            let rest = &self.entries[self.entries.partition_point(|entry| entry.index < from)..];
+            Ok(rest
+                .iter()
+                .zip(0..=self.disk.0.simulation.random(64))
+                .map(|it| it.0.clone())
+                .collect())
+        })
     }
 }
 

@@ -131,6 +131,24 @@ fn a_leader_keeps_no_more_log_for_a_joiner_than_it_may() {
 }
 
 #[test]
+fn what_is_written_during_a_transfer_leaves_memory_and_reaches_the_joiner() {
+    on_disks(async |cluster| {
+        cluster.server(N1).await.submit(vec![0; 1 << 20]).await.unwrap();
+        let joiner = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N1)]));
+        device(cluster, joiner).await.hanging.set("write");
+        for _ in 0..30 {
+            cluster.sleep(SECOND).await;
+            cluster.server(N1).await.submit(vec![0; 1 << 20]).await.unwrap();
+            cluster.server(N1).await.submit("fx").await.unwrap();
+            assert!(metrics(cluster, N1).await.log_bytes < 12 << 20);
+        }
+        device(cluster, joiner).await.hanging.take();
+        assert_eq!(length(cluster, joiner).await, 630);
+        assert_eq!(metrics(cluster, joiner).await.snapshots_installed, 1);
+    });
+}
+
+#[test]
 fn a_snapshot_that_fails_is_dropped_and_tried_again() {
     for step in ["take", "read", "receive", "write"] {
         on_disks(async |cluster| {

@@ -207,7 +207,7 @@ fn encode_hard_state(HardState { term, vote }: HardState) -> HardStateRecord {
     HardStateRecord { term, vote }
 }
 
-fn encode_entry(entry: &Entry) -> EntryRecord {
+pub(super) fn encode_entry(entry: &Entry) -> EntryRecord {
     let &Entry { term, index, timestamp, kind, ref payload } = entry;
     let kind = match kind {
         EntryKind::Command => 0,
@@ -240,7 +240,7 @@ fn decode(reset: SnapshotMark, group: RecoveredGroup) -> Option<StoredLog> {
     Some(StoredLog { hard_state: HardState { term, vote }, doubt, reset: reset.index, entries })
 }
 
-fn decode_entry(record: EntryRecord) -> Option<Entry> {
+pub(super) fn decode_entry(record: EntryRecord) -> Option<Entry> {
     let EntryRecord { term, index, timestamp, kind, payload } = record;
     let kind = match kind {
         0 => EntryKind::Command,

@@ -5,7 +5,7 @@
 //!  DiskStorage ─▶ journal ─▶ io_uring, O_DIRECT   ╎
 //!       │            ├─▶ end_mark ────────────────╎─▶ the file that says how far the log was durable
 //!       │            └─▶ spares ──────────────────╎─▶ segment files and the marker
-//!       └───────▶ snapshot ───────────────────────╎─▶ snapshot files
+//!       └───────▶ snapshot ───────────────────────╎─▶ snapshot files, and spilled entries
 //! ```
 //!
 //! On `epoll`, a fourth thread makes the journal's writes.
@@ -26,6 +26,7 @@ mod recovery;
 mod segment;
 mod snapshot;
 mod spares;
+mod spill;
 #[cfg(test)]
 mod tests;
 mod worker;
@@ -45,7 +46,7 @@ use self::options::Options;
 use self::snapshot::Snapshots;
 pub use self::snapshot::{DiskSnapshotReader, DiskSnapshotWriter};
 use super::runtime::{spawn, watch_executor};
-use crate::parts::{Record, Storage, StorageError, StoredLog};
+use crate::parts::{Entry, Record, Spill, Storage, StorageError, StoredLog};
 
 /// Keeps a host's logs and snapshots in one directory.
 ///
@@ -127,6 +128,12 @@ impl Storage for DiskStorage {
 
     async fn remove_snapshot(&self, group: GroupId) -> Result<(), StorageError> {
         self.snapshots.remove(group).await
+    }
+
+    async fn spill(&self, entries: Vec<Entry>) -> Result<Option<Box<dyn Spill>>, StorageError> {
+        let mut file = self.snapshots.create_spill().await?;
+        file.fill(entries).await?;
+        Ok(Some(Box::new(file)))
     }
 
     async fn close(self) -> Result<(), StorageError> {

@@ -17,6 +17,7 @@ use sunstar_base::GroupId;
 use sunstar_wal::{BLOCK, Identity, SnapshotError, SnapshotHeader};
 
 use super::directory::{Directory, damaged, failed, lacks_room};
+use super::spill::SpillFile;
 use super::worker::Worker;
 use crate::parts::{CHUNK_BYTES_MAX, SnapshotReader, SnapshotWriter, StorageError};
 
@@ -112,6 +113,13 @@ impl Snapshots {
     pub(super) async fn remove(&self, group: GroupId) -> Result<(), StorageError> {
         let directory = Directory::hold(&self.directory)?;
         self.worker.run(move |()| directory.remove(&directory.snapshot(group))).await
+    }
+
+    pub(super) async fn create_spill(&self) -> Result<SpillFile, StorageError> {
+        let directory = Directory::hold(&self.directory)?;
+        let path =
+            directory.unfinished_snapshot(GroupId(0), self.serial.replace(self.serial.get() + 1));
+        SpillFile::create(directory, self.worker.clone(), path).await
     }
 
     /// Waits for the work that dropped writers and readers have left.

@@ -1,7 +1,7 @@
 //! Keeps the log for members that catch up by a snapshot, so that each needs only one.
 //!
 //! Such a member tells the leaders of all lanes while it fetches. Afterwards they keep the log as long as it gains on them.
-//! That log is in memory, so they give it up once a new snapshot would be far cheaper.
+//! They give that log up once a new snapshot would be far cheaper.
 
 use sunstar_base::{Index, NodeId};
 
@@ -48,7 +48,7 @@ impl Replica {
     pub(super) fn kept_after(
         &self,
         context: &Context,
-        Lane { log, raft, .. }: &Lane,
+        Lane { log, raft, spills, .. }: &Lane,
     ) -> Option<Index> {
         // A state on disk may be far larger than the memory.
         let limit = self
@@ -62,11 +62,13 @@ impl Replica {
                 .bytes
                 .max(laggard.chunks.saturating_mul(CHUNK_BYTES_MAX as u64));
             let most = state.saturating_add(context.config.log_bytes).saturating_mul(KEPT_RATIO);
-            raft.entries_bytes() as u64 <= most.max(KEPT_BYTES_MIN).min(limit)
+            raft.entries_bytes() as u64 + spills.bytes() <= most.max(KEPT_BYTES_MIN).min(limit)
         };
         let needed = |node| {
             let sent = self.snapshots.sendings.get(&node).map(|it| it.cut.lanes[log].index);
-            Some(raft.match_index(node)?.max(sent.unwrap_or_default()))
+            let has = raft.match_index(node)?.max(sent.unwrap_or_default());
+            // The next append names the term of the laggard's last entry, so a spill must have that entry too.
+            Some(Index(has.0.saturating_sub(1)))
         };
         self.snapshots
             .laggards

@@ -7,6 +7,7 @@ use sunstar_raft::{
     Stored,
 };
 
+use super::state::spills::Spills;
 use crate::api::status::LaneStatus;
 use crate::parts::{Record, StorageError, StoredLog};
 use crate::protocol::context::Context;
@@ -20,6 +21,7 @@ pub(super) struct Lane {
     pub log: GroupId,
     pub raft: Raft,
     pub output: Output,
+    pub spills: Spills,
     /// The term of the last entry that Raft handed out as committed.
     pub committed_term: Term,
     /// The configuration at the last entry that is merged.
@@ -88,6 +90,7 @@ impl Lane {
             log,
             raft: Raft::with_life(context.now, config, stored, context.random.u64(..)),
             output: Output::default(),
+            spills: Spills::default(),
             committed_term,
             merged,
             last_change,

@@ -24,6 +24,7 @@ mod replica;
 mod salvage;
 mod seeker;
 mod snapshots;
+mod spilling;
 mod state;
 mod status;
 mod steering;

@@ -337,7 +337,6 @@ impl Replica {
         let lane = &mut self.lanes[at];
         let retry_at = context.now + Micros(context.heartbeat_interval.0 / 4);
         assert!(lane.output.forwarded.is_empty(), "proposals are accepted as they arrive");
-        assert!(lane.output.entries_wanted.is_empty(), "no entry is evicted");
         for read in lane.output.reads.drain(..) {
             desk.reads.confirm(read.context, lane.number, read.index);
         }
@@ -373,6 +372,7 @@ impl Replica {
         for request in requests {
             self.offer_snapshot(context, at, request.to);
         }
+        self.recall(context, desk, at);
     }
 
     /// An entry is merged once all lanes have reached its stamp. So the leader of a lane that is behind appends an

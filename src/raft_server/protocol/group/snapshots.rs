@@ -88,6 +88,14 @@ impl Replica {
                 self.snapshots.counts.failed += 1;
                 return Ok(());
             }
+            Report::Spill(at, spill) => {
+                self.spilled(context, at, spill);
+                return Ok(());
+            }
+            Report::Recall(at, request, entries) => {
+                self.recalled(context, at, request, entries);
+                return Ok(());
+            }
             Report::Load(_) | Report::Remove(_) => unreachable!("a replica asks for neither"),
         };
         let writing = std::mem::replace(&mut self.snapshots.writing, Writing::Nothing);
@@ -141,7 +149,7 @@ impl Replica {
         self.snapshots.is_unreadable = false;
         for at in 0..self.lanes.len() {
             if !self.skip_to_snapshot(context, at) {
-                self.compact(context, at, &previous);
+                self.compact(context, desk, at, &previous);
             }
         }
     }
@@ -173,7 +181,7 @@ impl Replica {
         true
     }
 
-    fn compact(&mut self, context: &mut Context, at: usize, previous: &Cut) {
+    fn compact(&mut self, context: &mut Context, desk: &mut Desk, at: usize, previous: &Cut) {
         let lane = &self.lanes[at];
         let snapshot = place_of(&self.charter, &self.snapshots.stored.header.cut.lanes[&lane.log]);
         // A leader cannot skip. It has been replaced, and will be offered a snapshot once it knows.
@@ -184,11 +192,17 @@ impl Replica {
         let slowest = followers.filter_map(|node| lane.raft.match_index(node)).min();
         // A follower that lags may still need what came after the previous snapshot, or after the one that it fetches.
         let lagging = slowest.map(|index| index.max(previous.lanes[&lane.log].index));
-        let fetching = self.kept_after(context, lane).into_iter();
-        let trailing = trailing_after(lane, snapshot.index, log_share(context) / 4);
-        let keep_from = fetching.chain(lagging).fold(trailing, Index::min).next();
+        let fetching = self.kept_after(context, lane);
+        let is_on_disk = self.machine.stored().is_some();
+        // The next transfer may begin at the snapshot's last entry, which a spill then needs.
+        let last_freed = Index(snapshot.index.0.saturating_sub(is_on_disk.into()));
+        let trailing = trailing_after(lane, snapshot.index, log_share(context) / 4).min(last_freed);
+        let keep_from = fetching.into_iter().chain(lagging).fold(trailing, Index::min).next();
         context.journal.stage(lane.log, Record::Trim(snapshot.index));
         self.lanes[at].step(context, Input::Compacted { snapshot, keep_from });
+        if is_on_disk && fetching.is_some() {
+            self.spill(context, desk, at, trailing);
+        }
     }
 }
 

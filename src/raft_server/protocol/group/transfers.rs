@@ -134,7 +134,6 @@ impl Replica {
                     count,
                     last,
                     is_next_wanted: false,
-
                     ends_at,
                 },
             );
@@ -183,6 +182,7 @@ impl Replica {
     pub(super) fn tend_transfers(&mut self, context: &mut Context, desk: &mut Desk) {
         self.snapshots.sendings.retain(|_, sending| sending.ends_at > context.now);
         self.review_laggards(context);
+        self.drop_spills(context);
         self.tell_fetching(context);
         self.begin_sendings(context, desk);
         let mut served = Vec::new();

@@ -118,3 +118,24 @@ fn a_damaged_length_does_not_make_the_reader_gather_the_file() {
         close(storage).await;
     });
 }
+
+#[test]
+fn spilled_entries_are_read_from_any_index_and_have_no_name() {
+    let directory = temporary();
+    let sizes = [0, 7, 3 << 20, 1, 600 << 10, 600 << 10, 0];
+    let entries =
+        replay((5..).zip(sizes).map(|(index, bytes)| entry(2, index, bytes))).unwrap().entries;
+    run(async {
+        let storage = open(directory.path()).await;
+        let spill = storage.spill(entries.clone()).await.unwrap().unwrap();
+        for (at, count) in [3, 2, 1, 3, 2, 1, 1].into_iter().enumerate() {
+            assert!(
+                spill.read(entries[at].index).await.unwrap() == entries[at..][..count],
+                "from {at}"
+            );
+        }
+        let mut names = fs::read_dir(directory.path()).unwrap().map(|it| it.unwrap().file_name());
+        assert!(!names.any(|name| name.to_string_lossy().starts_with("snapshot")));
+        close(storage).await;
+    });
+}

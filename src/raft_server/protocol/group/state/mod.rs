@@ -2,5 +2,6 @@
 
 pub(super) mod applying;
 pub(super) mod snapshots;
+pub(super) mod spills;
 pub(super) mod steering;
 pub(super) mod transfers;

@@ -1,0 +1,124 @@
+//! Entries in a file without a name, which the kernel removes once it is closed or its process ends.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use sunstar_base::checksum::crc32c;
+use sunstar_base::{Bytes, Index, Term, WallTime};
+use sunstar_raft::Entry;
+use sunstar_wal::EntryRecord;
+
+use super::contents::{decode_entry, encode_entry};
+use super::directory::{Directory, damaged, failed};
+use super::worker::Worker;
+use crate::parts::{CHUNK_BYTES_MAX, Spill, StorageError};
+use crate::protocol::codec::{Put, Reader};
+
+pub(super) struct SpillFile {
+    worker: Worker<()>,
+    /// The name that the file had, for errors.
+    path: PathBuf,
+    /// `None` only while this is dropped.
+    file: Option<Arc<File>>,
+    blocks: Vec<Block>,
+}
+
+/// Entries that are written and read together.
+#[derive(Clone, Copy)]
+struct Block {
+    first: Index,
+    offset: u64,
+    bytes: usize,
+    checksum: u32,
+}
+
+impl SpillFile {
+    /// `path` must be a name that a start removes, in case the process ends before it does so itself.
+    pub(super) async fn create(
+        directory: Arc<Directory>,
+        worker: Worker<()>,
+        path: PathBuf,
+    ) -> Result<Self, StorageError> {
+        let name = path.clone();
+        let created = worker.run(move |()| {
+            let _lock = directory;
+            File::create_new(&name).and_then(|file| fs::remove_file(&name).map(|()| file))
+        });
+        let file = Some(Arc::new(created.await.map_err(failed("create", &path))?));
+        Ok(Self { worker, path, file, blocks: Vec::new() })
+    }
+
+    pub(super) async fn fill(&mut self, entries: Vec<Entry>) -> Result<(), StorageError> {
+        let (mut entries, mut offset) = (entries.into_iter().peekable(), 0);
+        while let Some(first) = entries.peek().map(|entry| entry.index) {
+            let mut bytes = Vec::new();
+            while let Some(entry) = entries.next_if(|_| bytes.len() < CHUNK_BYTES_MAX) {
+                encode(&entry, &mut bytes);
+            }
+            let (file, block) = (
+                self.file(),
+                Block { first, offset, bytes: bytes.len(), checksum: crc32c(&bytes) },
+            );
+            // Without the sync, the kernel would later write all blocks at once, and hold up the log.
+            let written = self
+                .worker
+                .run(move |()| file.write_all_at(&bytes, offset).and_then(|()| file.sync_data()));
+            written.await.map_err(failed("write", &self.path))?;
+            offset += block.bytes as u64;
+            self.blocks.push(block);
+        }
+        Ok(())
+    }
+
+    fn file(&self) -> Arc<File> {
+        self.file.clone().expect("only the drop takes the file")
+    }
+}
+
+impl Spill for SpillFile {
+    fn read(
+        &self,
+        from: Index,
+    ) -> Pin<Box<dyn Future<Output = Result<Vec<Entry>, StorageError>> + '_>> {
+        let (file, block) =
+            (self.file(), self.blocks[self.blocks.partition_point(|it| it.first <= from) - 1]);
+        Box::pin(async move {
+            let read = self.worker.run(move |()| {
+                let mut bytes = vec![0; block.bytes];
+                file.read_exact_at(&mut bytes, block.offset).map(|()| bytes)
+            });
+            let bytes = read.await.map_err(failed("read", &self.path))?;
+            if crc32c(&bytes) != block.checksum {
+                return Err(damaged(&self.path, "a block has a wrong checksum"));
+            }
+            let mut reader = Reader(&bytes);
+            let entries = (block.first.0..).map_while(|index| decode(Index(index), &mut reader));
+            Ok(entries.filter(|entry| entry.index >= from).collect())
+        })
+    }
+}
+
+/// Closing frees the file's blocks, which would hold up the executor.
+impl Drop for SpillFile {
+    fn drop(&mut self) {
+        let file = self.file.take();
+        drop(self.worker.post(move |()| drop(file)));
+    }
+}
+
+fn encode(entry: &Entry, bytes: &mut Vec<u8>) {
+    let EntryRecord { term, timestamp, kind, payload, .. } = encode_entry(entry);
+    bytes.put_u64(term.0);
+    bytes.put_u64(timestamp.0);
+    bytes.push(kind);
+    bytes.put_bytes(&payload);
+}
+
+fn decode(index: Index, reader: &mut Reader<'_>) -> Option<Entry> {
+    let (term, timestamp) = (Term(reader.u64().ok()?), WallTime(reader.u64().ok()?));
+    let (kind, payload) = (reader.u8().ok()?, Bytes::copy_of(reader.bytes().ok()?));
+    decode_entry(EntryRecord { term, index, timestamp, kind, payload })
+}
