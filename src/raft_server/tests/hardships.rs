@@ -84,6 +84,37 @@ fn large_commands_cross_a_narrow_link_once_and_without_an_election() {
     });
 }
 
+/// The simulated seconds in which three members submit 1 MB each at 4 Mbit/s, with 16 commands in flight.
+fn seconds_to_write(voters: u64, lanes: u16, writers: [u64; 3]) -> f64 {
+    let cluster = steady::<Date>(voters, lanes);
+    let conditions = Conditions { bytes_per_second: Some(500_000), ..Conditions::default() };
+    cluster.network().set_conditions(conditions);
+    cluster.block_on(async {
+        let (began, mut callers) = (cluster.simulation().elapsed(), Vec::new());
+        for node in writers.repeat(16) {
+            let server = cluster.server(NodeId(node)).await;
+            callers.push(cluster.spawn(async move {
+                for _ in 0..64 {
+                    server.submit(vec![7; 1024]).await.unwrap();
+                }
+            }));
+        }
+        for caller in callers {
+            caller.await;
+        }
+        cluster.simulation().elapsed().saturating_sub(began).as_secs_f64()
+    })
+}
+
+#[test]
+fn three_lanes_use_three_narrow_links_whether_the_writers_lead_or_not() {
+    for (voters, writers) in [(3, [1, 2, 3]), (6, [4, 5, 6])] {
+        let [one, three] = [1, 3].map(|lanes| seconds_to_write(voters, lanes, writers));
+        println!("{voters} voters: {one} s with one lane, {three} s with three");
+        assert!(one / three > 2.4);
+    }
+}
+
 #[test]
 fn the_snapshots_of_many_groups_cross_a_narrow_link_once() {
     let cluster = steady::<Store>(2, 1);

@@ -29,8 +29,7 @@ impl Replica {
             return;
         }
         let led_here = self.lanes.iter().position(Lane::takes_proposals);
-        let Some(at) = led_here.or_else(|| self.lanes.iter().position(Lane::forwards_proposals))
-        else {
+        let Some(at) = led_here.or_else(|| self.lane_to_forward(context)) else {
             for lane in self.lanes.iter_mut().filter(|lane| lane.raft.leader().is_none()) {
                 // It fails, and makes Raft ask who leads: the leader of an idle group says nothing by itself.
                 _ = lane.raft.read(context.now, 0, &mut lane.output);
@@ -56,6 +55,16 @@ impl Replica {
         }
         let Lane { raft, output, .. } = &mut self.lanes[at];
         reads.begin_round(context.now, |round| raft.read(context.now, round, output).is_ok());
+    }
+
+    /// The lane to which a member that leads none forwards. Such members take the lanes in turn, in the order of their IDs.
+    fn lane_to_forward(&self, context: &Context) -> Option<usize> {
+        let count = self.lanes.len();
+        let leads = |node| self.lanes.iter().any(|lane| lane.raft.leader() == Some(node));
+        let members = self.roster.members.all();
+        let before = members.filter(|&(node, _)| node < context.node() && !leads(node));
+        let first = if count == 1 { 0 } else { before.count() };
+        (first..first + count).map(|at| at % count).find(|&at| self.lanes[at].forwards_proposals())
     }
 
     /// Whether an imported group has yet to reach its first members (`importing`).
