@@ -4,6 +4,7 @@ use sunstar::base::{ClusterVersion, GroupId, NodeId, Slot};
 use sunstar::reactor::{GroupOperation, Input, PlacementOperation};
 use sunstar::wire::client::{OperationKind, Outcome};
 
+use super::birth::map_told;
 use super::client::Client;
 use super::cluster::Cluster;
 
@@ -72,6 +73,8 @@ fn leaders_without(nodes: u8, links: &[(u64, u64)]) -> Vec<u64> {
         cluster.round();
         assert_eq!(leaders(&cluster), settled);
     }
+    let told = map_told(&mut cluster, NodeId(settled[0]), 1 << 20);
+    assert_eq!(told.groups[1].other_leaders, [NodeId(settled[0])], "the group still has lanes");
     settled
 }
 

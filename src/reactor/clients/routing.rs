@@ -260,6 +260,10 @@ fn answer_map(host: &mut Host, waiting: Waiting) {
         leaders.cold_sort();
         leaders.dedup();
         leaders.retain(|leader| *leader != first);
+        if leaders.is_empty() && map.has_lanes(group) {
+            // The repeated leader tells clients that the group has lanes, so that they look for further leaders later.
+            leaders.push(first);
+        }
         leaders
     };
     let is_led = |group| host.core.directory.find(group).is_some_and(Whereabouts::is_led);
