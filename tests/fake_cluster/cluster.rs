@@ -77,6 +77,10 @@ pub struct FakeCluster {
     pub smp_unsaid: bool,
     /// Whether each member of a group is one of its leaders.
     pub all_lead: bool,
+    /// With `all_lead`, a member that leads no lane.
+    pub deposed: Option<NodeId>,
+    /// A node that takes connections and answers nothing.
+    pub stopped: Option<NodeId>,
     /// A follower that answers as the leader would, and names that. For clients that only read.
     pub serving_follower: Option<NodeId>,
     /// Whether frames of writes are refused unless they hold only deletes.
@@ -102,6 +106,8 @@ pub struct FakeCluster {
     pub map_requests: u64,
     /// Frames of writes seen, repetitions included.
     pub write_frames: u64,
+    /// Commands that each node has seen in frames of writes, repetitions included.
+    pub writes_by_node: BTreeMap<NodeId, usize>,
     /// Frames of reads seen, repetitions included.
     pub read_frames: u64,
     /// Reads executed as part of a frame of writes.
@@ -130,6 +136,8 @@ impl FakeCluster {
             smp: 1,
             smp_unsaid: false,
             all_lead: false,
+            deposed: None,
+            stopped: None,
             serving_follower: None,
             memory_full: false,
             mute: BTreeSet::new(),
@@ -144,6 +152,7 @@ impl FakeCluster {
             connections: BTreeMap::new(),
             map_requests: 0,
             write_frames: 0,
+            writes_by_node: BTreeMap::new(),
             read_frames: 0,
             logged_reads: 0,
             forwarded: 0,
@@ -185,6 +194,9 @@ impl FakeCluster {
     pub fn receive(&mut self, connection: ConnectionId, bytes: &[u8]) -> Vec<u8> {
         let mut out = Vec::new();
         let Some(state) = self.connections.get_mut(&connection) else { return out };
+        if self.stopped == Some(state.node) {
+            return out;
+        }
         state.input.extend_from_slice(bytes);
         let mut input = std::mem::take(&mut state.input);
         let mut taken = 0;
@@ -245,6 +257,7 @@ impl FakeCluster {
             }
             Request::Write(batch) => {
                 self.write_frames += 1;
+                *self.writes_by_node.entry(node).or_default() += batch.len();
                 self.reply(node, batch.request, batch.group, out, |this, head, builder| {
                     this.write(&batch, head, builder);
                 });
@@ -287,7 +300,7 @@ impl FakeCluster {
         if self.serving_follower == Some(node) {
             head.leader = leader;
             execute(self, &mut head, &mut builder);
-        } else if leader != node && !self.all_lead {
+        } else if leader != node && !self.all_lead || self.deposed == Some(node) {
             let member = members.contains(&node);
             head.outcome = if member { Fate::NotLeader } else { Fate::WrongGroup };
             head.leader = if self.random.bool() { leader } else { NodeId(0) };
@@ -539,7 +552,7 @@ impl FakeCluster {
 
     fn other_leaders(&self, group: &Group) -> Vec<NodeId> {
         let others = group.members.iter().copied().filter(|member| *member != group.leader);
-        others.filter(|_| self.all_lead).collect()
+        others.filter(|&member| self.all_lead && self.deposed != Some(member)).collect()
     }
 
     fn view(&self) -> ClusterView {

@@ -46,6 +46,8 @@ pub(super) struct Link {
     pub(super) users: usize,
     /// When bytes came last.
     pub(super) heard_at: Time,
+    /// When the map was asked for on a connection for commands, until it comes.
+    pub(super) map_asked_at: Option<Time>,
     /// Received and not yet a whole frame; begins at a frame.
     pub(super) input: AlignedBuf,
     /// Whole frames to send, of which the driver has taken the first `sent` bytes.
@@ -82,6 +84,7 @@ impl Link {
             deadline,
             users: 0,
             heard_at: Time(0),
+            map_asked_at: None,
             input: AlignedBuf::new(),
             output: Vec::new(),
             sent: 0,

@@ -17,4 +17,6 @@ sunstar_base::planted_bugs! {
     ExecutedSentAgain,
     /// Only the first command that meets a hold waits, and those behind it are sent again at once.
     PipelinePassesHold,
+    /// An ordered client takes a former target's late answer to reads that it has sent elsewhere since.
+    AbandonedReadCounts,
 }

@@ -8,7 +8,7 @@ use sunstar_base::{
     ConnectionId, GroupId, Micros, NodeId, PeerCore, Sequence, SessionId, SessionOwner, Time,
 };
 use sunstar_placement::ShardMap;
-use sunstar_wire::client::SealedRequest;
+use sunstar_wire::client::{SealedRequest, encode_map_request};
 
 use super::action::Action;
 use super::batch::{Batch, Staged, strays_of};
@@ -42,10 +42,12 @@ pub(super) struct Shared {
     pub(super) routing: Option<Routing>,
     /// Whether a newer map is wanted; cleared when one arrives.
     pub(super) map_stale: bool,
+    /// When the leaders of groups with several lanes are next asked for.
+    pub(super) leaders_due: Time,
     pub(super) links: VecMap<ConnectionId, Link>,
     /// How many cores each node runs, as far as maps and nodes have said so; at least 1.
     smp: VecMap<NodeId, u16>,
-    /// How long each node took to answer a call, the last time: so far away it is.
+    /// The shortest round trip to each node since the last connection to it was begun.
     distances: VecMap<NodeId, Micros>,
     /// Connections on which channels heard nothing for too long, for the core to give up: taken at once.
     pub(super) silent: Vec<ConnectionId>,
@@ -100,6 +102,9 @@ pub struct Counters {
 /// Buffers kept for reuse, at most; what a burst needed beyond is freed.
 const SPARES_MAX: usize = 64;
 
+/// How often a client that uses groups with several lanes asks who leads them.
+pub(super) const LEADERS_EVERY: Micros = Micros::from_secs(1);
+
 impl Shared {
     pub(super) fn new(options: Options) -> Self {
         let seed = if options.seed == Options::SEED_UNSET { 1 } else { options.seed };
@@ -114,6 +119,7 @@ impl Shared {
             relay: None,
             routing: None,
             map_stale: true,
+            leaders_due: Time(0),
             links: VecMap::new(),
             smp: VecMap::new(),
             distances: VecMap::new(),
@@ -157,11 +163,43 @@ impl Shared {
         }
     }
 
-    /// `node` answered the call that this connection began with.
+    /// `node` answered the call that this connection began with, which takes two round trips.
     pub(super) fn learn_distance(&mut self, node: NodeId, connection: ConnectionId) {
         if let Some(link) = self.links.get(&connection) {
-            self.distances.insert(node, self.now.since(link.begun_at));
+            self.distances.insert(node, Micros(self.now.since(link.begun_at).0 / 2));
         }
+    }
+
+    /// Asks for the map on a connection for commands, unless an answer is still awaited there.
+    pub(super) fn ask_for_leaders(&mut self, connection: ConnectionId) {
+        let Some(link) = self.links.get_mut(&connection) else { return };
+        if link.map_asked_at.is_none() {
+            (link.map_asked_at, self.leaders_due) = (Some(self.now), self.now + LEADERS_EVERY);
+            let request = self.take_request();
+            encode_map_request(request, self.output(connection));
+        }
+    }
+
+    /// Measures the round trip of the map that has come on a connection for commands.
+    pub(super) fn note_leaders_told(&mut self, connection: ConnectionId) {
+        let asked_at = self.links.get_mut(&connection).and_then(|link| link.map_asked_at.take());
+        let distance = self.node_at(connection).and_then(|node| self.distances.get_mut(&node));
+        if let Some((distance, asked_at)) = distance.zip(asked_at) {
+            *distance = self.now.since(asked_at).min(*distance);
+        }
+    }
+
+    /// The node at the end of a connection for commands.
+    pub(super) fn node_at(&self, connection: ConnectionId) -> Option<NodeId> {
+        match self.links.get(&connection)?.purpose {
+            Purpose::Commands(end) => Some(end.node),
+            Purpose::Map => None,
+        }
+    }
+
+    /// A number by which clients choose differently. The gateways of a node have consecutive ones.
+    pub(super) fn number(&self) -> u64 {
+        self.owner.map_or(self.options.seed, |owner| owner.node.0.wrapping_add(owner.core))
     }
 
     /// How far away a node is, if it was ever called.
@@ -204,17 +242,18 @@ impl Shared {
     }
 
     /// A channel uses the connection to the core of `node` that takes the frames of `group` from now on; it is begun if
-    /// there is none.
-    pub(super) fn join(&mut self, node: NodeId, group: GroupId, address: String) -> ConnectionId {
+    /// there is none. Returns `None` if the map has no such node.
+    pub(super) fn join(&mut self, node: NodeId, group: GroupId) -> Option<ConnectionId> {
+        let address = self.routing.as_ref()?.addresses.get(&node)?;
         let group = self.entry_group(node, group);
         let purpose = Purpose::Commands(self.home(node, group));
         let standing = self.links.iter().find(|(_, link)| link.purpose == purpose);
         let connection = match standing {
             Some((&connection, _)) => connection,
-            None => self.connect(purpose, group, address),
+            None => self.connect(purpose, group, address.clone()),
         };
         self.links.get_mut(&connection).expect("found or begun above").users += 1;
-        connection
+        Some(connection)
     }
 
     /// A channel does not use the connection any more, which may be gone already.

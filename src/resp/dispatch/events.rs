@@ -34,7 +34,9 @@ impl Gateway {
             self.cx.has_one_owner = self.cx.view.has_one_owner();
             self.pubsub.release_shard_channels(&mut self.cx);
         }
-        self.cx.outages.see(&self.cx.view);
+        let view = &self.cx.view;
+        self.cx.outages.see(view);
+        self.cx.calls.core.see_leaders(&|group| view.leader(group), &|node| view.is_up(node));
     }
 
     /// Sets the cluster version that is in force, or will be in a moment. Until then the gateway assumes the newest.

@@ -161,3 +161,21 @@ fn a_new_script_does_not_wait_for_the_group_of_slot_0() {
     let client = door.connect_to(1);
     assert_eq!(door.say_briefly(client, "EVAL \"return 7\" 0"), ":7");
 }
+
+#[test]
+fn commands_that_wait_for_a_silent_leader_go_to_the_successor_that_the_view_names() {
+    let mut door = Door::new(3, true);
+    let (writer, reader) = (door.connect(1), door.connect(2));
+    assert_eq!(door.say(writer, "INCR {t}n"), ":1");
+    door.update_view();
+    let group = door.cluster.map().group_of(Slot::of_key(b"t"));
+    let silent = door.cluster.leader(group).expect("it has answered");
+    door.stalled.insert((NodeId(1), silent));
+    door.ask(writer, "INCR {t}n");
+    door.ask(reader, "EXISTS {t}n");
+    door.cluster.crash(silent);
+    door.pass(1_000);
+    assert_eq!(door.heard(writer), "");
+    door.update_view();
+    assert_eq!([door.hear(writer), door.heard(reader)], [":2", ":1"]);
+}

@@ -237,6 +237,9 @@ fn elsewhere(name: &str) -> Option<&'static str> {
         "RefusedIsTaken" | "PassedOnIsRefused" => {
             "takes a message that is epochs late: the model of handovers"
         }
+        "AbandonedReadCounts" => {
+            "takes a pipeline of reads that fills several frames: the client's own tests"
+        }
         "ExecutedSentAgain" => {
             "only servers of earlier releases answer a write so: the client's own tests"
         }

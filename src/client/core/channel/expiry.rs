@@ -1,6 +1,6 @@
 //! What time does to a channel: lost patience, silent nodes, and the end of the client.
 
-use sunstar_base::{ConnectionId, Sequence, Time};
+use sunstar_base::{ConnectionId, Sequence};
 use sunstar_wire::client::encode_close_session;
 
 use super::reply::settle;
@@ -25,6 +25,7 @@ impl Channel {
 
     /// The group says on `link` that it is busy with long calls: what was sent there is not lost.
     pub(crate) fn on_busy(&mut self, link: ConnectionId, shared: &Shared) {
+        self.seeks_since.take_if(|_| self.link == Some(link));
         if let Session::Opening { on, at, .. } = &mut self.session
             && *on == link
         {
@@ -85,16 +86,7 @@ impl Channel {
     /// A connection on which a frame went unanswered for too long.
     fn silent_link(&self, shared: &Shared) -> Option<ConnectionId> {
         let patience = shared.options.request_timeout;
-        let overdue = |at: Time| at + patience <= shared.now;
-        if let Session::Opening { on, at, .. } = self.session
-            && overdue(at)
-        {
-            return Some(on);
-        }
-        self.in_flight.iter().find_map(|batch| match batch.state {
-            BatchState::Sent { on, at } if overdue(at) => Some(on),
-            _ => None,
-        })
+        self.attempts().find(|&(_, at)| at + patience <= shared.now).map(|(link, _)| link)
     }
 
     fn set_wake(&self, shared: &mut Shared) {

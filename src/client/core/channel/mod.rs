@@ -11,8 +11,9 @@
 //! did not happen is staged anew, and what may have happened becomes `Unknown`.
 
 mod expiry;
+mod inquiry;
+mod lanes;
 mod lingering;
-mod nearest;
 mod parting;
 mod reply;
 mod steps;
@@ -25,6 +26,8 @@ use sunstar_base::limits::SESSION_WINDOW_MAX;
 use sunstar_base::{ConnectionId, GroupId, Micros, NodeId, Sequence, SessionId, Time};
 use sunstar_wire::client::{FOLLOWS, encode_open_owned_session, encode_open_session};
 
+use self::inquiry::Probe;
+use self::lanes::Lanes;
 use super::batch::{Batch, BatchState, Staged};
 use super::fields::Fields;
 use super::planted::{PlantedBug, is_planted};
@@ -45,13 +48,18 @@ pub(super) struct Channel {
     members: Vec<NodeId>,
     /// Whom frames go to: the leader as far as is known, else one member after another.
     target: NodeId,
-    /// Of a group with several leaders: all of them. Any takes any command.
-    leaders: Vec<NodeId>,
-    /// Connections to some of these, begun to learn how far away they are.
-    calls: Vec<(NodeId, ConnectionId)>,
-    /// The leader that `target` has named in its answer to a read, and the connection that was begun to it.
+    lanes: Lanes,
+    /// In a gateway, the leader that its node knows.
+    named: Option<NodeId>,
+    /// The average time in which the group has lately answered a frame; zero before the first.
+    latency: Micros,
+    /// Since when the channel has been connecting or redirected, without an answer from a node that serves it.
+    seeks_since: Option<Time>,
+    /// One for each member while the channel is stalled.
+    probes: Vec<Probe>,
+    /// The leader that is to become the target, and the connection that was begun to it.
     successor: Option<(NodeId, ConnectionId)>,
-    /// No such connection is begun before this.
+    /// A target that answers is not left again before this.
     successor_at: Time,
     /// The connection to `target`, shared with all channels that enter at the same core there. Frames sent on an
     /// older connection may still be answered there.
@@ -101,8 +109,11 @@ impl Channel {
             listed: true,
             members: Vec::new(),
             target: NodeId::default(),
-            leaders: Vec::new(),
-            calls: Vec::new(),
+            lanes: Lanes::default(),
+            named: None,
+            latency: Micros(0),
+            seeks_since: None,
+            probes: Vec::new(),
             successor: None,
             successor_at: Time(0),
             link: None,
@@ -124,15 +135,21 @@ impl Channel {
     }
 
     /// A newer map: the group's members, and who leads it, if known; `others`: who else does.
-    pub(super) fn update(&mut self, members: &[NodeId], (leader, others): (NodeId, &[NodeId])) {
+    pub(super) fn update(
+        &mut self,
+        members: &[NodeId],
+        (leader, others): (NodeId, &[NodeId]),
+        shared: &mut Shared,
+    ) {
         self.listed = true;
         members.clone_into(&mut self.members);
-        others.clone_into(&mut self.leaders);
-        self.leaders.extend((!others.is_empty()).then_some(leader));
+        self.lanes.update((leader, others), shared);
         if self.link.is_some() {
             // The node at its other end says itself when it is the wrong one.
             return;
         }
+        // The map may come from another node, which would name its own lane.
+        let leader = self.named.filter(|_| self.has_own_lane(shared)).unwrap_or(leader);
         if members.contains(&leader) {
             self.target = leader;
         } else if !members.contains(&self.target) {
@@ -149,6 +166,7 @@ impl Channel {
         let begins = queue.back().is_none_or(|staged| {
             atomic
                 || staged.is_full_for(commands[0].size(), &shared.options)
+                || self.lanes.share_bytes.is_some_and(|it| !read && staged.builder.data_len() >= it)
                 || staged.deadline.0.abs_diff(caller.deadline.0) > STAGING_SPAN.0
         });
         if begins {
@@ -199,21 +217,36 @@ impl Channel {
 
     /// Sends what can be sent now.
     pub(super) fn pump(&mut self, shared: &mut Shared) {
-        if !self.has_work() {
-            return;
+        if self.has_lanes() && !self.is_idle() {
+            self.reach_leaders(shared);
         }
+        if !self.turn_to_successor(shared) && self.has_work() {
+            self.send_work(shared);
+        }
+        self.inquire(shared);
+    }
+
+    fn send_work(&mut self, shared: &mut Shared) {
         if shared.now < self.resume_at {
             shared.wake_before(self.resume_at);
             return;
         }
-        let reads_wait = self.turn_to_successor(shared);
-        let Some(link) = self.ready_link(shared) else { return };
+        let Some(link) = self.ready_link(shared) else {
+            self.seeks_since.get_or_insert(shared.now);
+            return;
+        };
         self.open_session(link, shared);
         self.send_waiting(link, shared);
         self.seal_writes(link, shared);
-        if !reads_wait {
-            self.seal_reads(link, shared);
+        self.seal_reads(link, shared);
+        if self.has_lanes() {
+            self.divide_writes(shared);
         }
+    }
+
+    /// Whether no command is staged or in flight.
+    fn is_idle(&self) -> bool {
+        self.in_flight.is_empty() && self.staged_writes.is_empty() && self.staged_reads.is_empty()
     }
 
     fn has_work(&self) -> bool {
@@ -227,44 +260,48 @@ impl Channel {
         if let Some(link) = self.link {
             return shared.is_ready(link).then_some(link);
         }
-        self.choose_nearest(shared);
-        let address = shared.routing.as_ref()?.addresses.get(&self.target).cloned();
-        let Some(address) = address else {
+        let Some(link) = shared.join(self.target, self.group) else {
             self.fail(shared);
             self.rotate();
             shared.map_stale = true;
             return None;
         };
-        let link = shared.join(self.target, self.group, address);
         self.link = Some(link);
         shared.is_ready(link).then_some(link)
     }
 
     /// Another connection, or none, is for this channel from now on.
     pub(super) fn leave(&mut self, shared: &mut Shared) {
-        let calls = std::mem::take(&mut self.calls).into_iter().chain(self.successor.take());
-        for link in self.link.take().into_iter().chain(calls.map(|(_, link)| link)) {
+        for link in self.link.take().into_iter().chain(self.successor.take().map(|it| it.1)) {
             shared.leave(link);
         }
     }
 
+    /// Leaves the connections to the group's other members too.
+    pub(super) fn leave_all(&mut self, shared: &mut Shared) {
+        self.leave(shared);
+        self.lanes.leave(shared);
+        self.end_inquiry(shared);
+    }
+
     /// Leaves a connection that a new limit does not allow. A busy channel stays, since its frames could overtake each other.
     pub(super) fn leave_surplus_link(&mut self, shared: &mut Shared) {
-        let is_idle = self.in_flight.is_empty() && !self.has_work();
-        if is_idle && shared.entry_group(self.target, self.group) != self.group {
-            self.leave(shared);
+        if self.is_idle() && shared.entry_group(self.target, self.group) != self.group {
+            self.leave_all(shared);
         }
     }
 
-    /// A connection stands; whether this channel waited for it.
+    /// A connection stands; whether this channel may have waited for it.
     pub(super) fn on_ready(&mut self, link: ConnectionId, shared: &mut Shared) -> bool {
-        self.call_answered(link, shared);
         let waited = self.link == Some(link);
         if waited && !shared.suits(link, self.group) {
             // The node runs another number of cores than was thought.
             self.leave(shared);
         }
-        waited
+        if self.lanes.uses(link) {
+            self.choose_target(shared);
+        }
+        waited || self.successor.is_some() || !self.probes.is_empty()
     }
 
     fn open_session(&mut self, link: ConnectionId, shared: &mut Shared) {
@@ -306,6 +343,7 @@ impl Channel {
             let Some(staged) = self.staged_writes.pop_front_if(|staged| fits(staged)) else {
                 break;
             };
+            let link = self.next_lane(shared).unwrap_or(link);
             self.launch(staged, Some((session, lowest_awaited)), link, shared);
         }
     }

@@ -17,10 +17,7 @@ impl Channel {
 
     /// Whether the group is gone and nothing of it is in doubt any more.
     pub(crate) fn is_over(&self) -> bool {
-        !self.listed
-            && self.in_flight.is_empty()
-            && self.staged_writes.is_empty()
-            && self.staged_reads.is_empty()
+        !self.listed && self.is_idle()
     }
 
     /// Of a group that is gone, gives back what certainly did not happen, for other groups. What is

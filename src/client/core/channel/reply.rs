@@ -39,8 +39,14 @@ impl Channel {
         Ok(())
     }
 
+    /// Notes that a node serves the group, unless `fate` sends the client elsewhere.
+    fn end_search(&mut self, fate: Fate) {
+        self.seeks_since.take_if(|_| !matches!(fate, Fate::NotLeader | Fate::WrongGroup));
+    }
+
     fn on_session_reply(&mut self, link: ConnectionId, reply: &ReplyView<'_>, shared: &mut Shared) {
         self.session = Session::Closed;
+        self.end_search(reply.head.outcome);
         match reply.head.outcome {
             Fate::Ok => {
                 self.session = Session::Open(reply.head.session);
@@ -77,10 +83,24 @@ impl Channel {
         };
         let ours = |batch: &Batch| batch.request == request || alike(batch);
         let Some(at) = self.in_flight.iter().position(ours) else {
-            // Settled before: its caller lost patience.
+            // Unless the reply is to a probe, its frame was settled before.
+            self.on_probe_reply(link, &reply.head, shared);
             return Ok(());
         };
+        self.end_search(reply.head.outcome);
         if reply.head.outcome == Fate::Ok {
+            let batch = &self.in_flight[at];
+            let is_ordered_read = shared.options.in_order && batch.identity.is_none();
+            match batch.state {
+                BatchState::Sent { on, at } if on == link => {
+                    self.note_latency(shared.now.since(at));
+                }
+                // Another node answers the reads around this one, from an earlier or a later state.
+                _ if is_ordered_read && !is_planted(PlantedBug::AbandonedReadCounts) => {
+                    return Ok(());
+                }
+                _ => {}
+            }
             if self.link == Some(link) {
                 self.note_leader(reply.head.leader, shared);
             }
@@ -267,6 +287,8 @@ impl Channel {
     fn redirect(&mut self, link: ConnectionId, leader: NodeId, shared: &mut Shared) {
         shared.counters.redirects += 1;
         self.refusal = Rejection::NoLeader;
+        self.seeks_since.get_or_insert(shared.now);
+        self.lanes.fail(link, shared);
         if self.link != Some(link) {
             // Already turned to another node by an earlier refusal.
             return;
@@ -294,28 +316,36 @@ impl Channel {
 
     /// Whether a reply to this channel is to come on `link`.
     pub(crate) fn awaits(&self, link: ConnectionId) -> bool {
-        let opening = matches!(self.session, Session::Opening { on, .. } if on == link);
-        opening || self.in_flight.iter().any(|batch| batch.is_on(link))
+        self.attempts().any(|(on, _)| on == link)
+    }
+
+    /// Stops waiting for replies on `link`. What was sent there is in doubt, and is sent again.
+    pub(super) fn abandon(&mut self, link: ConnectionId) {
+        for batch in self.in_flight.iter_mut().filter(|batch| batch.is_on(link)) {
+            batch.lose();
+        }
+        if matches!(self.session, Session::Opening { on, .. } if on == link) {
+            self.session = Session::Closed;
+        }
     }
 
     /// A connection is gone, or answers this channel no more: what was sent on it is in doubt until it is
     /// answered, here or elsewhere. Whether it was this channel's.
     pub(crate) fn on_closed(&mut self, link: ConnectionId, shared: &mut Shared) -> bool {
-        self.calls.retain(|(_, call)| *call != link);
-        self.successor.take_if(|it| it.1 == link);
+        self.lanes.fail(link, shared);
+        self.lose_probe(link, shared);
+        let was_called = self.successor.take_if(|it| it.1 == link).is_some();
+        if was_called {
+            shared.leave(link);
+        }
         if self.link != Some(link) && !self.awaits(link) {
-            return false;
+            return was_called;
         }
-        for batch in self.in_flight.iter_mut().filter(|batch| batch.is_on(link)) {
-            batch.lose();
-        }
+        self.abandon(link);
         if is_planted(PlantedBug::RetriedAsNew) {
             for batch in std::mem::take(&mut self.in_flight) {
                 shared.reroute_batch(batch);
             }
-        }
-        if matches!(self.session, Session::Opening { on, .. } if on == link) {
-            self.session = Session::Closed;
         }
         if self.link == Some(link) {
             self.turn_away(shared);
@@ -327,6 +357,7 @@ impl Channel {
     fn turn_away(&mut self, shared: &mut Shared) {
         self.leave(shared);
         self.refusal = Rejection::Unreachable;
+        self.seeks_since.get_or_insert(shared.now);
         self.rotate();
         if self.failures == 0 {
             // The first loss: most likely the leader died, and another node may know more.

@@ -3,7 +3,7 @@
 //! Frames are lent rather than given, because their channels keep them to send them again. Sessions, retries and routing
 //! are those of any connection.
 
-use sunstar_base::{ConnectionId, NodeId, PeerCore, SessionOwner, Time};
+use sunstar_base::{ConnectionId, GroupId, NodeId, PeerCore, SessionOwner, Time};
 use sunstar_placement::ShardMap;
 use sunstar_wire::client::LocalReply;
 use sunstar_wire::frame::trusted_frames;
@@ -53,6 +53,21 @@ impl Core {
         self.map.restart(&mut self.shared);
     }
 
+    /// Takes what the client's own node knows: each group's leader, and which nodes are up. Of several leaders, the
+    /// node names itself if it is one.
+    pub fn see_leaders(
+        &mut self,
+        leader_of: &dyn Fn(GroupId) -> Option<NodeId>,
+        is_up: &dyn Fn(NodeId) -> bool,
+    ) {
+        for position in 0..self.channels.len() {
+            let channel = &mut self.channels[position];
+            if channel.see_leader(leader_of(channel.group), is_up, &mut self.shared) {
+                self.queue(position);
+            }
+        }
+    }
+
     /// In place of `unsent` and `handle_sent`: shows `receive` each frame that is to be sent, in order.
     pub fn lend_frames(&mut self, connection: ConnectionId, mut receive: impl FnMut(&[u8])) {
         let Some(link) = self.shared.links.get_mut(&connection) else { return };
@@ -87,7 +102,11 @@ impl Core {
                 self.advance_transfers();
                 result
             }
-            _ => Err(Distrust),
+            (Purpose::Commands(_), LocalReply::Map(view)) => {
+                self.on_leaders(connection, &view);
+                Ok(())
+            }
+            (Purpose::Map, LocalReply::Answers(_)) => Err(Distrust),
         };
         if result.is_err() {
             self.give_up(connection);

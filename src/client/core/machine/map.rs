@@ -6,6 +6,7 @@ use sunstar_wire::map::ClusterView;
 use super::{Core, Distrust};
 use crate::core::channel::Channel;
 use crate::core::routing::{Routing, SlotRun};
+use crate::core::shared::LEADERS_EVERY;
 
 impl Core {
     /// A map came: channels learn their members, slots their channels. An older one than is known only
@@ -31,6 +32,22 @@ impl Core {
         self.unmapped_slots.clear();
         self.map.done(connection, &mut self.shared);
         Ok(())
+    }
+
+    /// Takes the leaders of groups with several lanes from a map that came on a connection for commands.
+    pub(super) fn on_leaders(&mut self, connection: ConnectionId, view: &ClusterView) {
+        self.shared.note_leaders_told(connection);
+        let is_fetching = !self.transfers.all.is_empty();
+        for group in &view.groups {
+            let position = self.by_group.get(&group.group).copied();
+            if let Some(position) = position.filter(|&it| self.channels[it].has_lanes()) {
+                // An earlier release names no other leaders while it knows only one.
+                let (first, others) = ([group.leader], &group.other_leaders[..]);
+                let leaders = (group.leader, if others.is_empty() { &first[..] } else { others });
+                self.channels[position].on_leaders(leaders, is_fetching, &mut self.shared);
+                self.queue(position);
+            }
+        }
     }
 
     /// Distrusts a node of another cluster. Before the first map that counts as a refusal, since the seeds are wrong.
@@ -60,13 +77,14 @@ impl Core {
         for group in &view.groups {
             let position = self.channel_for(group.group);
             let leaders = (group.leader, &group.other_leaders[..]);
-            self.channels[position].update(&group.members, leaders);
+            self.channels[position].update(&group.members, leaders, &mut self.shared);
         }
         for run in &view.slots {
             let channel = self.by_group[&run.group];
             routing.runs.push(SlotRun { first: run.first, last: run.last, channel });
         }
         self.shared.routing = Some(routing);
+        self.shared.leaders_due = self.shared.now + LEADERS_EVERY;
         for position in 0..self.channels.len() {
             self.queue(position);
         }
@@ -90,7 +108,7 @@ impl Core {
 
     /// The group is gone and nothing of it is in doubt any more: its channel makes room.
     pub(super) fn vacate(&mut self, position: usize) {
-        self.channels[position].leave(&mut self.shared);
+        self.channels[position].leave_all(&mut self.shared);
         let group =
             std::mem::replace(&mut self.channels[position], Channel::vacant(position)).group;
         assert_eq!(self.by_group.remove(&group), Some(position), "the channel of {group}");

@@ -522,6 +522,10 @@ impl Core {
             (Phase::Ready, Purpose::Map) if frame.kind == FrameKind::MapReply => {
                 self.on_map(connection, &parse_map_reply(frame).map_err(|_| Distrust)?.1)
             }
+            (Phase::Ready, Purpose::Commands(_)) if frame.kind == FrameKind::MapReply => {
+                self.on_leaders(connection, &parse_map_reply(frame).map_err(|_| Distrust)?.1);
+                Ok(())
+            }
             (Phase::Ready, Purpose::Commands(_)) if frame.kind == FrameKind::Reply => {
                 let reply = parse_reply(frame).map_err(|_| Distrust)?;
                 let result = self.on_reply(connection, &reply);

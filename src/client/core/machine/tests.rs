@@ -6,11 +6,12 @@ mod leaders;
 mod moving;
 mod order;
 mod sharing;
+mod silence;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::limits::{LONG_KEY_MAX, LONG_VALUE_MAX};
-use sunstar_base::{ConnectionId, GroupId, Micros, NodeId, Time};
+use sunstar_base::{ConnectionId, GroupId, Micros, NodeId, SessionOwner, Time, WallTime};
 use sunstar_fake_cluster::cluster::{FakeCluster, Faults};
 
 use super::{Action, Core};
@@ -85,6 +86,34 @@ impl World {
             replies: 0,
             outcomes: BTreeMap::new(),
         }
+    }
+
+    /// The client is the gateway of a core of `node`.
+    fn of_gateway(node: u64, core: u64, options: Options) -> Self {
+        let mut world = Self::new(1, 1, Options { in_order: true, ..options });
+        world.core.set_owner(SessionOwner { node: NodeId(node), core, started: WallTime(1) });
+        world
+    }
+
+    /// The gateway's node names the leader of all groups.
+    fn see_leader(&mut self, leader: u64) {
+        let stopped = self.cluster.stopped;
+        self.core.see_leaders(&|_| Some(NodeId(leader)), &|node| stopped != Some(node));
+    }
+
+    /// Appends one byte to the key `k` so many times, one after another. Returns how many writes each node has seen of them.
+    fn append_singly(&mut self, count: u64) -> [usize; 3] {
+        self.cluster.writes_by_node.clear();
+        let first = self.outcomes.len() as u64;
+        for ticket in first..first + count {
+            self.submit(ticket, Command::Append { key: b"k", value: b"x" });
+            self.run_until(ticket + 1);
+        }
+        self.take_writes()
+    }
+
+    fn take_writes(&mut self) -> [usize; 3] {
+        [1, 2, 3].map(|node| self.cluster.writes_by_node.remove(&NodeId(node)).unwrap_or(0))
     }
 
     fn submit(&mut self, ticket: u64, command: Command<'_>) {

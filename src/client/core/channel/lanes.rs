@@ -1,0 +1,196 @@
+//! Chooses among the leaders of a group with several lanes. Each of them accepts every command.
+//!
+//! - A leader is *near* if the longer way to it adds little to the time that the group takes to answer. So a far leader is
+//!   spared while the nearest one keeps up, and is used once commands queue there.
+//! - Each frame of writes goes to the near leader with the fewest unanswered bytes. Frames that are in flight together have
+//!   no order: a frame that must follow another is not sealed before that one is settled.
+//! - Everything else goes to the channel's target, because a long reply is fetched from the replica that has read it.
+//! - A gateway sends its writes to the target too, so that its frames stay in order. Its target is its own node, if that
+//!   leads a lane.
+//!
+//! No reply says that a node has become a leader again. So a client that uses such a group asks its leaders for the map in
+//! turn, which also measures how far away they are.
+
+use sunstar_base::{ConnectionId, Micros, NodeId};
+
+use super::Channel;
+use crate::core::shared::Shared;
+
+/// A difference between two round trips that never counts.
+const DISTANCE_NOISE: Micros = Micros(250);
+
+/// The longer way to a near leader adds at most one part in so many to the group's latency.
+const LATENCY_PARTS: u64 = 4;
+
+/// Frames that each leader is to have in flight, so that one crosses the network while another is answered.
+const FRAMES_PER_LEADER: usize = 2;
+
+/// Writes are not divided into smaller frames than this, because each frame has a fixed cost.
+const SHARE_BYTES_MIN: usize = 16 << 10;
+
+/// What a channel knows of its group's lanes.
+#[derive(Debug, Default)]
+pub(super) struct Lanes {
+    /// The lanes' leaders, in the order of their IDs. Empty if the group has one lane.
+    leaders: Vec<Leader>,
+    /// Where in `leaders` the search for the next frame's leader begins, so that idle leaders take turns.
+    next_written: usize,
+    /// How many maps this channel has asked for.
+    maps_asked: usize,
+    /// The bytes at which a frame of writes is full, while writes are divided among several leaders.
+    pub(super) share_bytes: Option<usize>,
+}
+
+#[derive(Debug)]
+struct Leader {
+    node: NodeId,
+    link: Option<ConnectionId>,
+    /// Whether the node has refused to lead or was lost, since the last map named it.
+    has_failed: bool,
+}
+
+impl Lanes {
+    /// Whether the group has several lanes.
+    pub(super) const fn are_several(&self) -> bool {
+        !self.leaders.is_empty()
+    }
+
+    /// Whether `node` leads one of several lanes, as far as is known.
+    pub(super) fn has_leader(&self, node: NodeId) -> bool {
+        self.leaders.iter().any(|it| it.node == node && !it.has_failed)
+    }
+
+    /// Whether `link` is the connection to one of the leaders.
+    pub(super) fn uses(&self, link: ConnectionId) -> bool {
+        self.leaders.iter().any(|it| it.link == Some(link))
+    }
+
+    /// Takes the leaders from a map. Those that stay keep their connections.
+    pub(super) fn update(&mut self, (first, others): (NodeId, &[NodeId]), shared: &mut Shared) {
+        let mut before = std::mem::take(&mut self.leaders);
+        for node in others.iter().copied().chain((!others.is_empty()).then_some(first)) {
+            if let Err(at) = self.leaders.binary_search_by_key(&node, |it| it.node) {
+                let kept = before.iter_mut().find(|it| it.node == node);
+                let link = kept.and_then(|it| it.link.take());
+                self.leaders.insert(at, Leader { node, link, has_failed: false });
+            }
+        }
+        for link in before.into_iter().filter_map(|it| it.link) {
+            shared.leave(link);
+        }
+    }
+
+    /// Avoids the leader at the end of `link` until a map names it again.
+    pub(super) fn fail(&mut self, link: ConnectionId, shared: &mut Shared) {
+        if let Some(leader) = self.leaders.iter_mut().find(|it| it.link == Some(link)) {
+            (leader.link, leader.has_failed) = (None, true);
+            shared.leave(link);
+        }
+    }
+
+    /// Leaves the connections to all leaders.
+    pub(super) fn leave(&mut self, shared: &mut Shared) {
+        for link in self.leaders.iter_mut().filter_map(|it| it.link.take()) {
+            shared.leave(link);
+        }
+    }
+}
+
+impl Channel {
+    /// Connects to all leaders, and asks one of them for the map when that is due. A gateway whose node leads a lane
+    /// needs neither.
+    pub(super) fn reach_leaders(&mut self, shared: &mut Shared) {
+        if self.has_own_lane(shared) {
+            return self.lanes.leave(shared);
+        }
+        let Lanes { leaders, maps_asked, .. } = &mut self.lanes;
+        for leader in leaders.iter_mut().filter(|it| it.link.is_none() && !it.has_failed) {
+            leader.link = shared.join(leader.node, self.group);
+        }
+        if shared.now >= shared.leaders_due {
+            *maps_asked += 1;
+            let mut links = leaders[*maps_asked % leaders.len()].link.into_iter().chain(self.link);
+            if let Some(link) = links.find(|&link| shared.is_ready(link)) {
+                shared.ask_for_leaders(link);
+            }
+        }
+    }
+
+    /// Takes the leaders from a map that was asked for their sake. `is_fetching`: the target may hold a long reply.
+    pub(crate) fn on_leaders(
+        &mut self,
+        leaders: (NodeId, &[NodeId]),
+        is_fetching: bool,
+        shared: &mut Shared,
+    ) {
+        self.lanes.update(leaders, shared);
+        if self.is_stalled(shared) {
+            self.abandon_former_leaders(shared);
+        }
+        if !is_fetching || !self.lanes.has_leader(self.target) {
+            self.choose_target(shared);
+        }
+    }
+
+    /// Whether the group has several lanes.
+    pub(crate) const fn has_lanes(&self) -> bool {
+        self.lanes.are_several()
+    }
+
+    /// Whether the client is a gateway whose node leads one of several lanes.
+    pub(super) fn has_own_lane(&self, shared: &Shared) -> bool {
+        self.has_lanes() && shared.owner.is_some_and(|owner| self.named == Some(owner.node))
+    }
+
+    /// Turns to a near leader. Clients prefer different ones, by their numbers.
+    pub(super) fn choose_target(&mut self, shared: &mut Shared) {
+        if !self.has_lanes() || self.has_own_lane(shared) {
+            return;
+        }
+        let near = || self.near_leaders(shared).map(|(at, _)| (at, self.lanes.leaders[at].node));
+        let preferred = shared.number() % self.lanes.leaders.len() as u64;
+        let chosen = near().min_by_key(|&(at, node)| (at as u64 != preferred, node != self.target));
+        if let Some((_, leader)) = chosen {
+            self.call_successor(leader, shared);
+        }
+    }
+
+    /// The positions and connections of the leaders that are connected and near.
+    fn near_leaders(&self, shared: &Shared) -> impl Iterator<Item = (usize, ConnectionId)> {
+        let connected = self.lanes.leaders.iter().enumerate().filter_map(|(at, leader)| {
+            let link = leader.link.filter(|&link| shared.is_ready(link))?;
+            Some((at, link, shared.distance(leader.node)?.0))
+        });
+        let nearest = connected.clone().map(|(.., distance)| distance).min().unwrap_or(0);
+        let limit = nearest + DISTANCE_NOISE.0 + self.latency.0 / LATENCY_PARTS;
+        connected.filter(move |&(.., distance)| distance <= limit).map(|(at, link, _)| (at, link))
+    }
+
+    /// The connection for the next frame of writes, if writes are spread over the leaders.
+    pub(super) fn next_lane(&mut self, shared: &Shared) -> Option<ConnectionId> {
+        if !self.has_lanes() || shared.owner.is_some() {
+            return None;
+        }
+        let unanswered = |link| -> usize {
+            self.in_flight.iter().filter(|it| it.is_on(link)).map(|it| it.frame.bytes().len()).sum()
+        };
+        let (at, link) = self
+            .near_leaders(shared)
+            .min_by_key(|&(at, link)| (unanswered(link), at < self.lanes.next_written))?;
+        self.lanes.next_written = at + 1;
+        Some(link)
+    }
+
+    /// Sizes the next frames so that the outstanding writes occupy all near leaders. Ordered writes are not divided,
+    /// because their frames would wait for each other.
+    pub(super) fn divide_writes(&mut self, shared: &Shared) {
+        let sealed = self.in_flight.iter().filter(|it| it.identity.is_some());
+        let staged = self.staged_writes.iter().take(shared.options.frames_in_flight_max);
+        let sizes = sealed.map(|it| it.frame.bytes().len());
+        let bytes: usize = sizes.chain(staged.map(|it| it.builder.data_len())).sum();
+        let leaders = self.near_leaders(shared).count();
+        let frames = (leaders * FRAMES_PER_LEADER).min(shared.options.frames_in_flight_max);
+        self.lanes.share_bytes = (leaders > 1 && frames > 1 && !shared.options.in_order)
+            .then(|| (bytes / frames).max(SHARE_BYTES_MIN));
+    }
+}
