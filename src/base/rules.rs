@@ -278,6 +278,8 @@ rules! {
             confirms_users_without_idle_groups,
             /// Whether a call's random numbers depend on its slot, and on its time and its index separately.
             separates_draws,
+            /// Whether a grouped step refuses a reply of over a MiB in the primary slot too, and gives the size as its reason.
+            reports_large_replies,
             /// Whether a session records the gateway that opened it, and ends when a later run of that gateway opens one.
             has_session_owners,
             /// Whether a node suspends the waiters of a closed connection on all its cores, so that gateways need no link to each.

@@ -14,6 +14,9 @@ pub const STRAYED: u8 = 13;
 /// The encoding of [`Answer::Foreign`]. No reply of a command is the same.
 pub const FOREIGN: &[u8] = &[1];
 
+/// The encoding of [`Answer::Foreign`] for a grouped step whose receipt or reply is too large.
+pub const LARGE_REPLY: &[u8] = &[1, 1];
+
 /// A slot's answer to a step. No RESP reply begins like one of these, so a script cannot forge one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer<'a> {

@@ -36,7 +36,7 @@ mod step;
 pub mod traces;
 mod transaction;
 
-pub use answer::{Answer, FOREIGN, STRAYED};
+pub use answer::{Answer, FOREIGN, LARGE_REPLY, STRAYED};
 pub use keepers::Keepers;
 pub use planted::PLANTED_BUGS;
 pub use reads::{READS, ReadKeys};

@@ -13,6 +13,7 @@ mod across_memory;
 mod across_pipelines;
 mod across_pops;
 mod across_reads;
+mod across_replies;
 mod across_rounds;
 mod across_scripts;
 mod across_sharing;

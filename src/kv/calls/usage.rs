@@ -43,6 +43,8 @@ pub(crate) struct Grouped {
     pub(crate) commands: u32,
     /// A request has needed more than the group can do in such a step.
     pub(crate) has_strayed: bool,
+    /// The step has strayed for the size of its receipt or its reply, and its answer is to say so.
+    pub(crate) has_large_reply: bool,
 }
 
 impl Usage {

@@ -60,6 +60,16 @@ pub trait Host<B: Buffer> {
         unreachable!("this host has asked for no rehearsal")
     }
 
+    /// Whether the rehearsal's last run has met a limit.
+    fn has_rehearsal_failed(&self) -> bool {
+        false
+    }
+
+    /// The bytes of receipts beyond which a call is rehearsed instead. `None` if the host cannot rehearse.
+    fn receipts_max(&self) -> Option<usize> {
+        None
+    }
+
     /// Ends the rehearsal, if there is one. Returns, once, the bodies of the `ASK`s that free its scratch copies.
     fn end_rehearsal(&mut self, _has_committed: bool) -> Bodies {
         Vec::new()
@@ -164,6 +174,8 @@ pub enum Failure<E> {
     Held,
     /// The transaction needed further slots in round after round.
     Endless,
+    /// The calls that share the transaction have large replies, so each must try again by itself.
+    Unshared,
     /// The transaction took too long, and has had no effect.
     TimedOut,
 }

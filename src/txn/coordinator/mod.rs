@@ -22,6 +22,7 @@ mod conflicts;
 mod grouping;
 mod host;
 mod invariants;
+mod large_replies;
 mod outage;
 mod rehearsed;
 #[cfg(test)]
@@ -88,6 +89,7 @@ pub struct Coordinator<B: Buffer, E> {
     /// How the requests are found. `Drafted` becomes `Tried` once a draft has failed.
     method: Method,
     rehearsal: Rehearsing,
+    replies: Replies,
     /// `None` if the transaction prepares slot by slot.
     grouping: Option<Grouping>,
     transaction: Transaction,
@@ -128,6 +130,17 @@ struct Grouping {
     keepers: Option<Keepers>,
     /// The call has scripts that are requests. No single slot takes such a request.
     delegates: bool,
+}
+
+/// What the size of a transaction's replies has meant for its method (`large_replies`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Replies {
+    /// No reply has changed the method.
+    Ordinary,
+    /// The call is rehearsed because its replies are large.
+    Rehearsed,
+    /// That rehearsal has met a limit, so the replies go through the log after all.
+    Logged,
 }
 
 /// How far this attempt's rehearsal has come.
@@ -223,6 +236,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             ranges: None,
             method: Method::Tried,
             rehearsal: Rehearsing::default(),
+            replies: Replies::Ordinary,
             grouping: None,
             step: Step::Hold,
             transaction,
@@ -248,7 +262,9 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     /// Whether the transaction has no locks and is about to begin again. Its call may then be [replaced](Self::extend).
     pub const fn is_yielding(&self) -> bool {
-        matches!(self.phase, Phase::Yielding(_)) && self.ranges.is_none()
+        matches!(self.phase, Phase::Yielding(_))
+            && self.ranges.is_none()
+            && matches!(self.replies, Replies::Ordinary)
     }
 
     /// Whether the transaction is in its first attempt, and waits only for the answers to its steps.
@@ -383,7 +399,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     fn attempt(&mut self, pause: Micros, host: &mut impl Host<B>) {
-        if self.maybe_stall(host) {
+        if self.maybe_avoid_log(host) || self.maybe_stall(host) {
             return;
         }
         // Most calls need the same of other slots whatever happens at the primary meanwhile, and leave it free. This one has not.
@@ -476,7 +492,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 (self.rehearsal.plan, self.phase) = (None, Phase::Preparing);
             }
             Some(Answer::NeedsRuns) if self.ranges.is_none() => self.need_ranges(host),
-            Some(Answer::Foreign) if self.grouping.is_some() => self.fall_back_to_slots(),
+            Some(Answer::Foreign) if self.grouping.is_some() => self.strayed(&bytes, host),
             Some(Answer::Busy(_)) => self.meet_lock(primary, &bytes, host),
             Some(Answer::Aborted) => {
                 host.note(Event::Aborted);
@@ -601,6 +617,11 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 self.phase = Phase::Failing(None, self.transaction.home);
                 return;
             }
+            Err(Failure::Refused(_))
+                if self.replies == Replies::Rehearsed && self.is_young(host) =>
+            {
+                return self.return_to_log();
+            }
             Err(error) if self.step == Step::Ask => return self.fail(error, slot, host),
             Err(error) => return self.refused(error, slot, host),
         };
@@ -629,7 +650,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 self.ranges.iter_mut().for_each(|ranges| ranges.cut(lacked));
                 self.send_requests(Micros(0), host);
             }
-            Some(Answer::Foreign) if self.grouping.is_some() => self.fall_back_to_slots(),
+            Some(Answer::Foreign) if self.grouping.is_some() => self.strayed(&bytes, host),
             Some(Answer::Draining) => {
                 self.locked.insert(slot);
                 self.meet_lock(slot, &bytes, host);

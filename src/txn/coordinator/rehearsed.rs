@@ -4,7 +4,7 @@ use sunstar_base::call::call_of;
 use sunstar_base::{Micros, Slot};
 
 use super::host::{Buffer, Host};
-use super::{Coordinator, Phase};
+use super::{Coordinator, Phase, Replies};
 use crate::dating::Validity;
 use crate::encoding::bytes_of;
 use crate::planted::{PlantedBug, is_planted};
@@ -42,6 +42,9 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
         let receipts = std::mem::take(&mut self.rehearsal.receipts);
         match host.rehearse(receipts, !self.participants.is_empty()) {
+            _ if self.replies == Replies::Rehearsed && host.has_rehearsal_failed() => {
+                self.return_to_log();
+            }
             Cue::Ask(bodies) => {
                 // With all slots locked no key is validated, so each read must see the locks' latest state.
                 self.rehearsal.is_provisional = self.ranges.is_none();

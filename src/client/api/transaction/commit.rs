@@ -241,7 +241,7 @@ fn error_of(failure: Failure<TransactionError>) -> TransactionError {
     match failure {
         Failure::Refused(error) | Failure::Uncertain(error) => error,
         Failure::TooOld => TransactionError::ClusterTooOld,
-        Failure::Held | Failure::Endless => TransactionError::Contended,
+        Failure::Held | Failure::Endless | Failure::Unshared => TransactionError::Contended,
         Failure::TimedOut => ClientError::Rejected(Rejection::TimedOut).into(),
         Failure::Unreadable => ClientError::Unknown(Doubt::Forgotten).into(),
     }

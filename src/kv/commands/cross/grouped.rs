@@ -51,6 +51,13 @@ pub(crate) fn as_step<T>(
     result
 }
 
+/// Ends a grouped step whose receipt or reply exceeds [`BYTES_MAX`].
+pub(super) fn refuse_large_reply(space: &mut Keyspace<'_>) -> Failure {
+    let is_reported = space.rules().reports_large_replies();
+    space.usage.grouped.iter_mut().for_each(|it| it.has_large_reply = is_reported);
+    space.stray()
+}
+
 /// Executes one request of a prepare. `encoded`: the request as it was sent.
 pub(super) fn run_request(
     space: &mut Keyspace<'_>,

@@ -240,7 +240,7 @@ pub(crate) fn try_out(
             }
         }
         if is_grouped && receipt.len() + reply.len() > grouped::BYTES_MAX {
-            return Err(space.stray());
+            return Err(grouped::refuse_large_reply(space));
         }
         buffer = reply.into_bytes();
         let length = u32::try_from(buffer.len()).map_err(|_| Failure::TooLarge)?;

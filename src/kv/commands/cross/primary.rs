@@ -135,7 +135,12 @@ impl Run {
         space.remote = Some(remote);
         space.attempt = if proposal.is_woken() { Attempt::Last } else { Attempt::Only };
         let mut run = |space: &mut Keyspace<'_>| {
-            prepared.context.apply(space, |space| run_call(space, call, &mut reply))
+            let outcome = prepared.context.apply(space, |space| run_call(space, call, &mut reply));
+            let is_large = proposal.is_grouped && reply.len() > grouped::BYTES_MAX;
+            if is_large && space.rules().reports_large_replies() {
+                return Err(grouped::refuse_large_reply(space));
+            }
+            outcome
         };
         let (outcome, usage) = space.using(proposal.usage(prepared), |space| {
             if proposal.is_grouped { grouped::as_step(space, false, run) } else { run(space) }

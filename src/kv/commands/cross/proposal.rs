@@ -5,7 +5,7 @@ use sunstar_store::indexes::{KeyLock, LockKind, LockMode};
 use sunstar_txn::dating::{Terms, Timing, Validity};
 use sunstar_txn::envelope::Header;
 use sunstar_txn::locks::ticket_of;
-use sunstar_txn::{Answer, Transaction};
+use sunstar_txn::{Answer, LARGE_REPLY, Transaction};
 
 use super::answers::{refuse, write_answer};
 use super::prepared::Prepared;
@@ -34,6 +34,8 @@ pub(crate) enum Refusal {
     Premature,
     /// The group cannot take a grouped step, so the transaction has to go slot by slot.
     Strayed,
+    /// The receipt or the reply is too large for a grouped step.
+    LargeReply,
 }
 
 impl Proposal {
@@ -95,6 +97,9 @@ impl Proposal {
     ) -> Option<Refusal> {
         match usage.conflict.get().filter(|it| it.owner != 0) {
             Some(conflict) => Some(Refusal::Locked(conflict)),
+            None if usage.grouped.as_ref().is_some_and(|it| it.has_large_reply) => {
+                Some(Refusal::LargeReply)
+            }
             None if self.is_grouped && self.has_strayed(space, &usage) => Some(Refusal::Strayed),
             None if self.terms.is_some() && prepared.context.is_premature(space, &usage) => {
                 Some(Refusal::Premature)
@@ -155,6 +160,10 @@ impl Proposal {
             }
             Refusal::Premature => write_answer(reply, &Answer::Busy(false)),
             Refusal::Strayed => write_answer(reply, &Answer::Foreign),
+            Refusal::LargeReply => {
+                reply.encoded(LARGE_REPLY);
+                Ok(())
+            }
         }
     }
 

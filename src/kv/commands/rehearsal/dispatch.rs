@@ -87,6 +87,7 @@ fn run_keyed(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
         && !is_sorted_by_caller(space, args);
     let apart = taken_apart(args.id()).filter(|_| !is_whole);
     with_rehearsal(space, |RunState { run, listing, fills, .. }, space| {
+        run.reply_bytes = run.reply_bytes.max(start);
         listing.fetch_with(run, &keys)?;
         fills.note(run, args, is_whole)?;
         if is_whole {

@@ -108,6 +108,11 @@ impl Rehearsal {
         self.is_abandoned
     }
 
+    /// Whether the last run has met a limit.
+    pub fn has_failed(&self) -> bool {
+        matches!(self.link.0.borrow().reply, Some(Err(_)))
+    }
+
     /// About how many bytes of memory the rehearsal takes.
     pub fn memory(&self) -> usize {
         self.link.0.borrow().memory
@@ -197,7 +202,11 @@ fn conclude(
         run.groups.forget_writes();
         closing.clear();
     }
-    link.0.borrow_mut().reply = Some(reply.map_err(|failure| failure.text().to_owned()));
+    if is_stale {
+        run.use_large_keys();
+    }
+    link.0.borrow_mut().reply =
+        (!is_stale).then(|| reply.map_err(|failure| failure.text().to_owned()));
     meter::begin_call(u64::MAX);
     let only_reads = run.groups.writers.is_empty() && closing.is_empty();
     if only_reads && number < UNLOCKED_RUNS && !link.situation().has_locks {

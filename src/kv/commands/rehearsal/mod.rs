@@ -21,6 +21,7 @@ mod leases;
 mod link;
 mod listing;
 pub(super) mod prepare;
+mod read_ahead;
 mod run;
 pub(super) mod scratch;
 mod shipping;

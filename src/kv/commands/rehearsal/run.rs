@@ -21,6 +21,7 @@ use super::format::{
     CHECK, DESCRIBE, Description, FETCH, LOAD, PART, PART_BYTES, Part, RUN, Response,
 };
 use super::groups::{Groups, Queries, Target, push_query, query};
+use super::read_ahead::ReadAhead;
 use super::scratch::execute;
 use crate::api::allowance::{Allowance, Room};
 use crate::api::limits::Limits;
@@ -57,6 +58,9 @@ pub(super) struct Run {
     key_bytes: usize,
     /// The copies of the keys that are here. Each has the times of its slot.
     copies: State,
+    ahead: ReadAhead,
+    /// The most memory that the call's reply has taken so far.
+    pub(super) reply_bytes: usize,
     /// One bit for each database in which the run has looked for a key.
     databases: u16,
     /// By how much the run's writes have made the data grow.
@@ -80,6 +84,8 @@ struct Known {
     is_used: bool,
     /// The scratch copy of the key's slot has the key, or is about to get it.
     is_loaded: bool,
+    /// The key's values were too large to come with its first description.
+    is_large: bool,
     /// If the gateway has no copy of the key: what the key costs, and the rounds that its commands have taken.
     distant: Option<(u64, u64)>,
 }
@@ -109,9 +115,20 @@ pub(super) fn carrying<T>(work: impl FnOnce() -> T) -> T {
 
 impl Run {
     pub(super) fn new(groups: Groups) -> Self {
-        let (keys, key_bytes, databases, growth, reads) = Default::default();
+        let (keys, key_bytes, ahead, reply_bytes, databases, growth, reads) = Default::default();
         let copies = empty_state(groups.setting.rules, 0);
-        Self { groups, keys, key_bytes, copies, databases, growth, reads, is_carrying: false }
+        Self {
+            groups,
+            keys,
+            key_bytes,
+            copies,
+            ahead,
+            reply_bytes,
+            databases,
+            growth,
+            reads,
+            is_carrying: false,
+        }
     }
 
     /// Frees the run's copies of keys.
@@ -122,7 +139,8 @@ impl Run {
     /// The bytes that the run may take beside what it has.
     pub(super) fn room(&self) -> usize {
         let copies = size(self.copies.tables.bytes());
-        self.groups.link.room_beside(copies + self.key_bytes + WRITE_COPIES * self.groups.bytes)
+        let writes = WRITE_COPIES * self.groups.bytes;
+        self.groups.link.room_beside(copies + self.key_bytes + self.reply_bytes + writes)
     }
 
     pub(super) fn check_room(&self, bytes: usize) -> Outcome {
@@ -158,6 +176,12 @@ impl Run {
         self.keys.iter().filter(|(_, it)| it.is_used).map(|(key, _)| key)
     }
 
+    /// Counts all large keys as used, so that they are locked for the next run. A run ends at the first of them that has
+    /// changed, so otherwise each run would lock only one more.
+    pub(super) fn use_large_keys(&mut self) {
+        self.keys.values_mut().for_each(|known| known.is_used |= known.is_large);
+    }
+
     /// Drops the copies of keys. With all slots locked no key needs its sign, and the scratch copies can describe each again.
     pub(super) fn forget_keys(&mut self, unless_fewer: usize) {
         if self.keys.len() >= unless_fewer {
@@ -168,7 +192,8 @@ impl Run {
 
     /// Meets these keys in one round, and brings the small ones. `queries`: slots that are asked in any case.
     pub(super) fn fetch(&mut self, keys: &[&[u8]], mut queries: Queries) -> Outcome {
-        let mut keys: Vec<_> = keys.iter().filter(|key| !self.has_met(key)).collect();
+        let named: Vec<_> = keys.iter().filter(|key| !self.has_met(key)).collect();
+        let mut keys = named.clone();
         keys.sort_unstable_by_key(|key| (self.groups.slot_of(key), **key));
         keys.dedup();
         let (name, target) = if self.groups.has_ranges() {
@@ -200,13 +225,50 @@ impl Run {
                 lateness,
                 is_used: false,
                 is_loaded,
+                is_large: !found.is_whole(),
                 distant,
             };
             self.keys.insert(key.to_vec(), known);
             self.key_bytes += KNOWN_BYTES + key.len();
             self.take_in(key, &found)?;
         }
+        for key in named {
+            if !self.groups.has_ranges() && self.keys.get(*key).is_some_and(|it| it.is_large) {
+                self.key_bytes += key.len();
+                self.ahead.push(key);
+            }
+        }
         Ok(())
+    }
+
+    /// Brings the next large values that the call has named, as far as its replies have earned that.
+    fn read_ahead(&mut self) -> Outcome {
+        let bytes_max = (self.groups.setting.call_max / 2).min(self.room() / 4);
+        let keys = self.ahead.take(bytes_max as u64, |key| {
+            self.keys[key].distant.and_then(|(cost, rounds)| (rounds == 0).then_some(cost))
+        });
+        let described = self.describe(keys, PART_BYTES as u64)?;
+        described.iter().try_for_each(|(key, found)| self.take_in(key, found))
+    }
+
+    /// Has the scratch copies describe keys that the run has met, in one round, with their values up to `bytes_max`.
+    fn describe(
+        &mut self,
+        mut keys: Vec<Vec<u8>>,
+        bytes_max: u64,
+    ) -> Result<Vec<(Vec<u8>, Description)>, Failure> {
+        keys.sort_unstable();
+        keys.dedup();
+        keys.sort_by_cached_key(|key| self.groups.slot_of(key));
+        let mut queries = Queries::new();
+        for key in &keys {
+            self.load(&[key]);
+            let own = queries.entry(self.groups.slot_of(key)).or_default();
+            push_query(own, &[DESCRIBE, key, &bytes_max.to_le_bytes()]);
+        }
+        let replies = self.groups.ask(Target::Copies, queries)?.into_iter().flat_map(|(_, it)| it);
+        let pairs = keys.into_iter().zip(replies);
+        pairs.map(|(key, it)| Ok((key, Description::read(&it?).ok_or(MALFORMED)?))).collect()
     }
 
     /// Fetches keys like [`Self::fetch`], and marks them as used by a command.
@@ -235,7 +297,11 @@ impl Run {
             Id::TTL => self.keys[keys[0]].lateness >= 500,
             _ => false,
         };
+        let is_large = keys.iter().any(|key| self.keys[*key].is_large);
         for key in &keys {
+            if is_large && matches!(self.keys[*key].distant, Some((_, 0))) {
+                self.read_ahead()?;
+            }
             if let Some((cost, rounds)) = self.keys[*key].distant
                 && cost <= (rounds + 1) * self.round_bytes()
                 && size(cost) < self.room() / 4
@@ -246,11 +312,15 @@ impl Run {
         let carries = self.is_carrying && matches!(args.id(), Id::LPUSH | Id::RPUSH | Id::SADD);
         let words = carries.then_some(CARRY).into_iter().chain(args.all.iter().copied());
         let request = Scope::of(database).around(&call_of(words));
-        if keys.iter().all(|key| self.keys[*key].distant.is_none()) {
+        let response = if keys.iter().all(|key| self.keys[*key].distant.is_none()) {
             self.execute_here(&keys, &request, !args.command.reads())
         } else {
             self.execute_there(&keys, &request, !args.command.reads())
+        }?;
+        if is_large {
+            self.ahead.note_reply(response.len());
         }
+        Ok(response)
     }
 
     pub(super) fn execute_here(

@@ -97,7 +97,9 @@ impl Commit {
             self.probes = Some(SizeProbes::default());
         }
         let mut host = GatewayHost { shared: &self.shared, steps, rehearsal: &mut self.rehearsal };
-        let result = self.machine.take(slot, outcome.map_err(cause_of), &mut host)?;
+        let result = self.machine.take(slot, outcome.map_err(cause_of), &mut host);
+        self.rehearsal.take_if(|_| !self.machine.needs_rehearsal());
+        let result = result?;
         let rehearsal = self.rehearsal.take().filter(|_| result.is_ok());
         let (runaways, notes) = (&self.shared.runaways, &mut steps.script_notes);
         let own = rehearsal.and_then(|(it, _)| runaways.take_reply(it, steps.now, notes));
@@ -169,6 +171,7 @@ fn failure_of(cause: Cause<Failure>) -> Failure {
         Cause::Unreadable => UNREADABLE,
         Cause::Held => Refusal::Locked.into(),
         Cause::Endless => Refusal::Endless.into(),
+        Cause::Unshared => Refusal::Unshared.into(),
         Cause::TimedOut => Failure::Rejected(Rejection::TimedOut),
     }
 }
@@ -241,6 +244,15 @@ impl Host<Rope> for GatewayHost<'_, '_> {
             self.shared.count(|it| it.reads += 1);
         }
         cue
+    }
+
+    fn has_rehearsal_failed(&self) -> bool {
+        self.rehearsal.as_ref().is_some_and(|(it, _)| it.has_failed())
+    }
+
+    fn receipts_max(&self) -> Option<usize> {
+        // That is about a MiB. The simulator shortens calls, and so treats small replies like large ones.
+        self.steps.rules.has_rehearsals().then_some(self.steps.call_max / 3)
     }
 
     fn end_rehearsal(&mut self, has_committed: bool) -> Bodies {
