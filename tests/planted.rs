@@ -80,6 +80,7 @@ const FIRST_LOOKS: &[(&str, &[&str])] = &[
     ("MergedRepliesSwapped", &["redis::across::transactions_on_the_same"]),
     ("GuestSkipsEarlierKeys", &["redis::across_guests::a_guest_takes_nothing"]),
     ("OwnDates", &["redis::across_time::"]),
+    ("CachedCopyTrusted", &["redis::across_cache::"]),
     ("RehearsedReadIgnored", &["redis::across_scripts::a_key_that_was_only_read"]),
     ("RehearsalNotValidated", &["redis::across_scripts::reads_see"]),
     ("ValidatedByDeposedLeader", &["redis::across_grouped::a_leader_answers"]),

@@ -81,7 +81,7 @@ pub use self::api::lookups::Lookups;
 pub use self::calls::named_keys::{first_key, lock_of, named_keys};
 pub use self::commands::entry::draft::draft;
 pub use self::commands::legacy::only_shrinks;
-pub use self::commands::rehearsal::{Rehearsal, Setting, Situation};
+pub use self::commands::rehearsal::{CopyCache, Rehearsal, Setting, Situation};
 pub use self::machine::Machine;
 pub use self::machine::batch::Batch;
 pub use self::machine::eviction::Victims;

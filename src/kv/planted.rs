@@ -89,6 +89,8 @@ sunstar_base::planted_bugs! {
     RehearsedReadIgnored,
     /// A rehearsal that only reads does not look at its keys a second time.
     RehearsalNotValidated,
+    /// A rehearsal uses the copy that an earlier one has left, although the key has changed since.
+    CachedCopyTrusted,
     /// A slot moves away although the record of its prepared writes is in another slot.
     GroupedSlotLeaves,
     /// Two keepers of one transaction that a move has brought into one group prepare the same slot.

@@ -2,6 +2,7 @@
 
 mod across;
 mod across_blocking;
+mod across_cache;
 mod across_copies;
 mod across_grouped;
 mod across_guests;

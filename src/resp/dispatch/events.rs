@@ -423,6 +423,8 @@ impl Gateway {
     pub fn resolve(&mut self, unfinished: &[(Unfinished, bool)], now: Time) {
         self.cx.advance(now);
         self.router.resolve(&mut self.cx, unfinished);
+        self.router.coordination.cache.expire(now);
+        self.router.coordination.charge_cache();
     }
 
     /// Checks the connections' queues, the locked batches and the commits. For tests, once `poll` has returned `None`.

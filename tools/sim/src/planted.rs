@@ -257,6 +257,9 @@ fn elsewhere(name: &str) -> Option<&'static str> {
         "GroupedSlotLeaves" | "KeepersShareGroup" => {
             "takes a move between two steps of a transaction: the state machine's own tests"
         }
+        "CachedCopyTrusted" => {
+            "takes scripts that keep reading one large collection: the reactor's tests"
+        }
         "ScriptWritesNotPrepared" => {
             "no client pipelines scripts for several groups: the reactor's tests"
         }

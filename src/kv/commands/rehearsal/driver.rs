@@ -204,6 +204,8 @@ fn conclude(
     }
     if is_stale {
         run.use_large_keys();
+    } else if reply.is_ok() {
+        run.fill_cache();
     }
     link.0.borrow_mut().reply =
         (!is_stale).then(|| reply.map_err(|failure| failure.text().to_owned()));

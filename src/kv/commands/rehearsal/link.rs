@@ -8,6 +8,7 @@ use sunstar_meter as meter;
 use sunstar_txn::SlotRanges;
 use sunstar_txn::rehearsal::{Bodies, Cue};
 
+use super::cache::CopyCache;
 use super::leases::Leases;
 use crate::calls::failure::Failure;
 
@@ -29,6 +30,8 @@ pub struct Setting {
     pub call_max: usize,
     /// The rules of the cluster version in force. Groups may not know the requests of a later one.
     pub rules: Rules,
+    /// The copies that the core's earlier rehearsals have left.
+    pub cache: CopyCache,
 }
 
 /// What a gateway tells its rehearsal each time that it resumes it.

@@ -11,6 +11,7 @@
 //! **Invariant:** a reply counts only if, at one moment, every key that the run has used was as the run found it. Writes
 //! have the same date and random numbers on a copy and at the commit, so they give the same replies.
 
+mod cache;
 mod combining;
 mod dispatch;
 mod driver;
@@ -26,5 +27,6 @@ mod run;
 pub(super) mod scratch;
 mod shipping;
 
+pub use self::cache::CopyCache;
 pub use self::driver::Rehearsal;
 pub use self::link::{Setting, Situation};

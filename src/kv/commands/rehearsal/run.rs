@@ -17,8 +17,9 @@ use sunstar_store::slots::Moment;
 use sunstar_store::table::{Entry, Meta, Name};
 use sunstar_txn::encoding::take_word;
 
+use super::cache::Values;
 use super::format::{
-    CHECK, DESCRIBE, Description, FETCH, LOAD, PART, PART_BYTES, Part, RUN, Response,
+    CHECK, DESCRIBE, Description, FETCH, LOAD, PART, PART_BYTES, Part, RUN, Response, sign_of,
 };
 use super::groups::{Groups, Queries, Target, push_query, query};
 use super::read_ahead::ReadAhead;
@@ -32,6 +33,7 @@ use crate::calls::{Args, Handler, Outcome};
 use crate::commands::cross::prepared::ExecutionContext;
 use crate::commands::cross::transfers::CARRY;
 use crate::commands::dispatch::run_command;
+use crate::planted::{PlantedBug, is_planted};
 use crate::state::State;
 
 /// Fetching the longest call's size divided by this, which is 8 KiB, takes about as long as a round. The simulator shortens
@@ -59,6 +61,8 @@ pub(super) struct Run {
     /// The copies of the keys that are here. Each has the times of its slot.
     copies: State,
     ahead: ReadAhead,
+    /// The keys whose copies in the cache have yet to be compared with their slots.
+    cached: Vec<Vec<u8>>,
     /// The most memory that the call's reply has taken so far.
     pub(super) reply_bytes: usize,
     /// One bit for each database in which the run has looked for a key.
@@ -115,7 +119,8 @@ pub(super) fn carrying<T>(work: impl FnOnce() -> T) -> T {
 
 impl Run {
     pub(super) fn new(groups: Groups) -> Self {
-        let (keys, key_bytes, ahead, reply_bytes, databases, growth, reads) = Default::default();
+        let (keys, key_bytes, ahead, cached, reply_bytes, databases, growth, reads) =
+            Default::default();
         let copies = empty_state(groups.setting.rules, 0);
         Self {
             groups,
@@ -123,6 +128,7 @@ impl Run {
             key_bytes,
             copies,
             ahead,
+            cached,
             reply_bytes,
             databases,
             growth,
@@ -236,7 +242,63 @@ impl Run {
             if !self.groups.has_ranges() && self.keys.get(*key).is_some_and(|it| it.is_large) {
                 self.key_bytes += key.len();
                 self.ahead.push(key);
+                self.cached.extend(self.groups.setting.cache.has_copy(key).then(|| key.to_vec()));
             }
+        }
+        Ok(())
+    }
+
+    /// Adopts the cache's copies of keys, as far as their slots describe the same content.
+    fn adopt_cached(&mut self) -> Outcome {
+        let mut keys = std::mem::take(&mut self.cached);
+        keys.retain(|key| self.distant_cost(key).is_some());
+        for (key, found) in self.describe(keys, 0)? {
+            let is_current = |sign| sign == found.sign || is_planted(PlantedBug::CachedCopyTrusted);
+            let Some(values) = self.groups.setting.cache.adopt(&key, is_current) else { continue };
+            for (database, entry) in values.entries {
+                let name = Name { database, ..Name::of_key(&key) };
+                let mut cursor = self.copies.tables.raw_cursor(Slot::of_key(&key), name);
+                cursor.put_copy(&entry, 0, entry.expiry());
+            }
+            self.known(&key).distant = None;
+        }
+        self.check_room(0)
+    }
+
+    /// Leaves the large keys that the run has used to later rehearsals.
+    pub(super) fn fill_cache(&self) {
+        if self.groups.has_ranges() {
+            return;
+        }
+        let (cache, at) = (&self.groups.setting.cache, self.groups.link.situation());
+        for (key, known) in self.keys.iter().filter(|(_, it)| it.is_large && it.is_used) {
+            if let Some((_, rounds)) = known.distant {
+                cache.add_rounds(key, rounds, at);
+            } else {
+                let entries = self.copies.tables.in_databases(Slot::of_key(key), key);
+                let entries = entries.map(|(database, entry)| (database, entry.clone())).collect();
+                cache.keep(key, Values { sign: sign_of(&self.copies.tables, key), entries }, at);
+            }
+        }
+    }
+
+    /// Gets a copy of a key that a command is about to use, if that is cheaper than sending the commands to its slot.
+    fn maybe_bring(&mut self, key: &[u8]) -> Outcome {
+        if self.distant_cost(key).is_none() {
+            return Ok(());
+        }
+        if self.groups.setting.cache.has_copy(key) {
+            self.adopt_cached()?;
+        }
+        if matches!(self.keys[key].distant, Some((_, 0))) {
+            self.read_ahead()?;
+        }
+        let Some((cost, rounds)) = self.keys[key].distant else { return Ok(()) };
+        // A single command saves nothing by a cached copy, since comparing that takes a round too.
+        let (cache, at) = (&self.groups.setting.cache, self.groups.link.situation());
+        let earlier = if rounds == 0 { 0 } else { cache.earlier_rounds(key, cost, at) };
+        if cost <= (earlier + rounds + 1) * self.round_bytes() && size(cost) < self.room() / 4 {
+            self.bring(key)?;
         }
         Ok(())
     }
@@ -298,17 +360,7 @@ impl Run {
             _ => false,
         };
         let is_large = keys.iter().any(|key| self.keys[*key].is_large);
-        for key in &keys {
-            if is_large && matches!(self.keys[*key].distant, Some((_, 0))) {
-                self.read_ahead()?;
-            }
-            if let Some((cost, rounds)) = self.keys[*key].distant
-                && cost <= (rounds + 1) * self.round_bytes()
-                && size(cost) < self.room() / 4
-            {
-                self.bring(key)?;
-            }
-        }
+        keys.iter().try_for_each(|key| self.maybe_bring(key))?;
         let carries = self.is_carrying && matches!(args.id(), Id::LPUSH | Id::RPUSH | Id::SADD);
         let words = carries.then_some(CARRY).into_iter().chain(args.all.iter().copied());
         let request = Scope::of(database).around(&call_of(words));

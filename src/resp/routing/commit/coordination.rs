@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use sunstar_base::{Micros, Slot, Time, WallTime};
+use sunstar_kv::CopyCache;
 
 use super::runaways::Runaways;
 use crate::node::{Settings, View};
@@ -29,6 +30,9 @@ pub(crate) struct Coordination {
     /// A group has answered an `ACROSS` call, which proves that the cluster's version supports such calls.
     pub(crate) knows_across: Cell<bool>,
     pub(crate) runaways: Runaways,
+    /// The copies that rehearsals leave for each other, and the charge for their memory.
+    pub(crate) cache: CopyCache,
+    cache_charge: RefCell<Charge>,
 }
 
 impl Coordination {
@@ -46,7 +50,14 @@ impl Coordination {
             totals,
             knows_across,
             runaways: Runaways::default(),
+            cache: CopyCache::default(),
+            cache_charge: RefCell::default(),
         }
+    }
+
+    /// Charges the budget for what the cache holds by now.
+    pub(crate) fn charge_cache(&self) {
+        self.cache_charge.replace(self.charge.another(self.cache.memory()));
     }
 
     pub(crate) fn nonce(&self, now: WallTime) -> u64 {

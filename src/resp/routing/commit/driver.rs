@@ -227,6 +227,7 @@ impl Host<Rope> for GatewayHost<'_, '_> {
             string_max,
             call_max,
             rules,
+            cache: self.shared.cache.clone(),
         };
         let rehearsal = Rehearsal::new(call.with_flat(<[u8]>::to_vec), setting);
         *self.rehearsal = Some((rehearsal, Charge::default()));
@@ -240,6 +241,7 @@ impl Host<Rope> for GatewayHost<'_, '_> {
         }
         let cue = rehearsal.resume(receipts, Situation { now, has_locks, room });
         *charge = self.shared.charge.another(rehearsal.memory());
+        self.shared.charge_cache();
         if matches!(cue, Cue::Done) {
             self.shared.count(|it| it.reads += 1);
         }

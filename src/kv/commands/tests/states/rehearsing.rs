@@ -115,6 +115,7 @@ impl Host<Vec<u8>> for Gateway {
             string_max: usize::MAX,
             call_max: CALL_MAX,
             rules: sunstar_base::Rules::NEWEST,
+            cache: crate::CopyCache::default(),
         };
         self.rehearsal = Some(Rehearsal::new(call.clone(), setting));
     }
