@@ -11,8 +11,8 @@ use sunstar_wire::client as wire_client;
 use sunstar_wire::client::{EXPECT_ABSENT, OperationKind};
 use sunstar_wire::movement::Order;
 use sunstar_wire::peer::{
-    AppendHead, Entries, PeerBatchBuilder, PeerBody, PeerEntry, PeerMessage, PeerRefusal,
-    RoomMessage, StateMessage, UsersMessage,
+    AppendHead, Entries, PeerBatchBuilder, PeerBody, PeerMessage, PeerRefusal, RoomMessage,
+    SharedEntry, StateMessage, UsersMessage,
 };
 
 use crate::messages::chunk::{Chunk, ChunkAck};
@@ -70,7 +70,7 @@ pub(crate) fn push_message(batch: &mut PeerBatchBuilder, group: GroupId, message
         MessageBody::Append { previous_index, previous_term, commit_index, entries } => {
             let (previous_index, previous_term) = (*previous_index, *previous_term);
             let head = AppendHead { previous_index, previous_term, commit_index: *commit_index };
-            batch.push_append(group, term, head, entries.iter().map(peer_entry_of));
+            batch.push_shared_append(group, term, head, entries.iter().map(peer_entry_of));
             return;
         }
         MessageBody::PreVote { last_index, last_term } => {
@@ -113,12 +113,12 @@ pub(crate) fn push_message(batch: &mut PeerBatchBuilder, group: GroupId, message
     batch.push(group, term, &body);
 }
 
-fn peer_entry_of(entry: &raft::Entry) -> PeerEntry<'_> {
-    PeerEntry {
+fn peer_entry_of(entry: &raft::Entry) -> SharedEntry {
+    SharedEntry {
         term: entry.term,
         timestamp: entry.timestamp.0,
         kind: entry_kind(entry.kind, &entry.payload),
-        payload: &entry.payload,
+        payload: entry.payload.clone(),
     }
 }
 
@@ -331,7 +331,7 @@ pub(crate) fn status_of(status: kv::Status) -> wire_client::Status {
 mod tests {
     use sunstar_base::{AlignedBuf, Term};
     use sunstar_wire::frame::scan_trusted;
-    use sunstar_wire::peer::{AppendHead, PeerBatchBuilder, parse_peer_batch};
+    use sunstar_wire::peer::{AppendHead, PeerBatchBuilder, PeerEntry, parse_peer_batch};
 
     use super::*;
 

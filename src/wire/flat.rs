@@ -13,6 +13,7 @@
 //! Source: `FlatBuffers`, "Internals".
 
 use flatbuffers::VOffsetT;
+use sunstar_base::Bytes;
 
 use super::WireError;
 use super::frame::{FrameKind, HEADER, append_written};
@@ -43,6 +44,8 @@ pub(super) enum Field<'a> {
         /// The elements one after another, each a struct as `flatc` lays it out, or a byte.
         bytes: &'a [u8],
     },
+    /// A vector of bytes that lie in several buffers.
+    Joined(&'a [Bytes]),
 }
 
 impl<'a> FlatTable<'a> {
@@ -145,13 +148,23 @@ impl<'a> Field<'a> {
         Self::Vector { count: structs.len(), bytes: structs.as_flattened() }
     }
 
+    /// Bytes of a vector's elements; 0 for a number.
+    #[inline]
+    fn elements_size(&self) -> usize {
+        match self {
+            Self::Vector { bytes, .. } => bytes.len(),
+            Self::Joined(parts) => parts.iter().map(Bytes::len).sum(),
+            _ => 0,
+        }
+    }
+
     /// Bytes that it takes in the table.
     #[inline]
     const fn size(&self) -> usize {
         match self {
             Self::Absent => 0,
             Self::U8(_) => 1,
-            Self::U32(_) | Self::Vector { .. } => 4,
+            Self::U32(_) | Self::Vector { .. } | Self::Joined(_) => 4,
             Self::U64(_) => 8,
         }
     }
@@ -204,9 +217,9 @@ fn write_flat<const FIELDS: usize>(fields: &[Field<'_>; FIELDS], out: &mut Vec<u
             Field::U8(value) => set(&mut head, start, &mut byte, [value]),
             Field::U32(value) => set(&mut head, start, &mut word, value.to_le_bytes()),
             Field::U64(value) => set(&mut head, start, &mut long, value.to_le_bytes()),
-            Field::Vector { bytes, .. } => {
+            Field::Vector { .. } | Field::Joined(_) => {
                 let vector = before_aligned(end);
-                end = vector + COUNT_BYTES + bytes.len() + 1;
+                end = vector + COUNT_BYTES + field.elements_size() + 1;
                 let offset = of_32_bits(vector - start - word);
                 set(&mut head, start, &mut word, offset)
             }
@@ -216,13 +229,19 @@ fn write_flat<const FIELDS: usize>(fields: &[Field<'_>; FIELDS], out: &mut Vec<u
     out.reserve(end.next_multiple_of(ALIGNMENT));
     out.extend_from_slice(&head[..start + table]);
     for field in fields {
-        if let Field::Vector { count, bytes } = field {
-            out.resize(body + before_aligned(out.len() - body), 0);
-            out.extend_from_slice(&of_32_bits(*count));
-            out.extend_from_slice(bytes);
-            // A text must have a zero behind it; it does no harm behind others.
-            out.push(0);
+        let (count, bytes, parts): (_, &[u8], &[Bytes]) = match *field {
+            Field::Vector { count, bytes } => (count, bytes, &[]),
+            Field::Joined(parts) => (field.elements_size(), &[], parts),
+            _ => continue,
+        };
+        out.resize(body + before_aligned(out.len() - body), 0);
+        out.extend_from_slice(&of_32_bits(count));
+        out.extend_from_slice(bytes);
+        for part in parts {
+            out.extend_from_slice(part);
         }
+        // A text must have a zero behind it; it does no harm behind others.
+        out.push(0);
     }
 }
 

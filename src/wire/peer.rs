@@ -14,7 +14,7 @@ pub use batch_view::{Messages, PeerBatchView, parse_peer_batch};
 pub use packed::Entries;
 pub use room::{RoomAsk, RoomMessage, RoomOffer, Verdict};
 
-use sunstar_base::{ClusterVersion, GroupId, Index, Micros, NodeId, Term, Time, WallTime};
+use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, Micros, NodeId, Term, Time, WallTime};
 
 /// One group's message.
 #[derive(Clone, Debug)]
@@ -51,6 +51,19 @@ pub struct PeerEntry<'a> {
     pub kind: u8,
     /// Opaque.
     pub payload: &'a [u8],
+}
+
+/// A [`PeerEntry`] to be sent, which shares its payload with the log.
+#[derive(Clone, Debug)]
+pub struct SharedEntry {
+    /// The term of the leader that appended the entry.
+    pub term: Term,
+    /// The group's log time.
+    pub timestamp: u64,
+    /// See [`PeerEntry::kind`].
+    pub kind: u8,
+    /// The entry's opaque bytes.
+    pub payload: Bytes,
 }
 
 /// What is said.

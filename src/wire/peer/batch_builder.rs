@@ -2,23 +2,25 @@
 
 use flatbuffers::{UnionWIPOffset, WIPOffset};
 use sunstar_base::limits::PEER_FRAME_BODY_MAX;
-use sunstar_base::{GroupId, Index, Term};
+use sunstar_base::{Bytes, GroupId, Index, Term};
 
 use super::packed::{AcknowledgementRow, ClockRow, EntriesRow, EntryRow};
-use super::{PeerBody, PeerClock, PeerEntry, StateMessage, UsersMessage, Versions};
+use super::{PeerBody, PeerClock, PeerEntry, SharedEntry, StateMessage, UsersMessage, Versions};
 use crate::flat::{Field, append_flat};
 use crate::frame::{FrameEncoder, FrameKind, HEADER};
 use crate::generated::peer as schema;
 
-/// Gathers a turn's messages for one peer core; used again and again, it allocates nothing.
+/// Gathers a turn's messages for one peer core, in storage that it uses again.
 #[derive(Default)]
 pub struct PeerBatchBuilder {
     /// What replicas say all the time.
     appends: Vec<EntriesRow>,
     /// Of `appends`: as many as their counts add up to.
     entries: Vec<EntryRow>,
-    /// Of `entries`: as many bytes as their lengths add up to.
-    payloads: Vec<u8>,
+    /// The payload of each of `entries`. They are first copied when the frame is written.
+    payloads: Vec<Bytes>,
+    /// The sum of the lengths of `payloads`.
+    payload_bytes: usize,
     acknowledgements: Vec<AcknowledgementRow>,
     clocks: Vec<ClockRow>,
     /// The body under construction: the other messages pushed so far are in it.
@@ -73,7 +75,7 @@ impl PeerBatchBuilder {
             + size_of_val(&self.entries[..])
             + size_of_val(&self.acknowledgements[..])
             + size_of_val(&self.clocks[..])
-            + self.payloads.len();
+            + self.payload_bytes;
         packed + self.encoder.body_length() + size_of_val(&self.messages[..]) + BATCH_OVERHEAD
     }
 
@@ -105,7 +107,7 @@ impl PeerBatchBuilder {
         self.push_message(group, term, body_type, body);
     }
 
-    /// Adds an `Append`.
+    /// Adds an `Append` with copies of the entries.
     pub fn push_append<'e>(
         &mut self,
         group: GroupId,
@@ -113,11 +115,29 @@ impl PeerBatchBuilder {
         head: AppendHead,
         entries: impl Iterator<Item = PeerEntry<'e>>,
     ) {
+        let copies = entries.map(|PeerEntry { term, timestamp, kind, payload }| SharedEntry {
+            term,
+            timestamp,
+            kind,
+            payload: Bytes::copy_of(payload),
+        });
+        self.push_shared_append(group, term, head, copies);
+    }
+
+    /// Adds an `Append`, and holds its payloads until the frame is finished.
+    pub fn push_shared_append(
+        &mut self,
+        group: GroupId,
+        term: Term,
+        head: AppendHead,
+        entries: impl Iterator<Item = SharedEntry>,
+    ) {
         let before = self.entries.len();
-        for PeerEntry { term, timestamp, kind, payload } in entries {
+        for SharedEntry { term, timestamp, kind, payload } in entries {
             let length = u32::try_from(payload.len()).expect("an entry fits a frame");
             self.entries.push(schema::EntryHead::new(term.0, timestamp, length, kind).0);
-            self.payloads.extend_from_slice(payload);
+            self.payload_bytes += payload.len();
+            self.payloads.push(payload);
         }
         let count = u32::try_from(self.entries.len() - before).expect("a frame's entries");
         let AppendHead { previous_index, previous_term, commit_index } = head;
@@ -161,7 +181,7 @@ impl PeerBatchBuilder {
         self.appends.clear();
         self.entries.clear();
         self.payloads.clear();
-        self.payloads.shrink_to(PAYLOADS_KEPT_MAX);
+        self.payload_bytes = 0;
         self.acknowledgements.clear();
         self.clocks.clear();
     }
@@ -171,7 +191,7 @@ impl PeerBatchBuilder {
             Field::bytes(&[]),
             Field::structs(&self.appends),
             Field::structs(&self.entries),
-            Field::bytes(&self.payloads),
+            Field::Joined(&self.payloads),
             Field::structs(&self.acknowledgements),
             Field::U8(self.versions.knows.0),
             Field::U8(self.versions.in_force.0),
@@ -182,7 +202,10 @@ impl PeerBatchBuilder {
     }
 
     fn finish_with_tables(&mut self, out: &mut Vec<u8>) {
-        let payloads = Some(self.encoder.bytes(&self.payloads));
+        let payloads = Some(match &self.payloads[..] {
+            [only] => self.encoder.bytes(only),
+            parts => self.encoder.bytes(&parts.iter().map(|it| &**it).collect::<Vec<_>>().concat()),
+        });
         let body = self.encoder.body();
         let messages = Some(body.create_vector(&self.messages));
         let appends = self.appends.iter().map(|&row| schema::Entries(row));
@@ -446,11 +469,26 @@ fn state_args(message: StateMessage) -> schema::StateArgs {
 /// Bytes of a batch's root table and vectors beside what they hold, at most.
 const BATCH_OVERHEAD: usize = 160;
 
-/// Storage for payloads that is kept: that of one rare large batch would otherwise stay for ever.
-const PAYLOADS_KEPT_MAX: usize = 1 << 20;
-
 /// Bytes of a message with its body and their vtables, but for entries and data, at most.
 const MESSAGE_BYTES_MAX: usize = 256;
 
 /// Bytes of an entry beside its payload.
 const ENTRY_OVERHEAD: usize = size_of::<EntryRow>();
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_payload_is_shared_until_its_frame_is_finished() {
+        let (mut builder, payload, term) =
+            (PeerBatchBuilder::new(), Bytes::copy_of(&[7; 99]), Term(1));
+        let head =
+            AppendHead { previous_index: Index(0), previous_term: term, commit_index: Index(0) };
+        let entry = SharedEntry { term, timestamp: 0, kind: 0, payload: payload.clone() };
+        builder.push_shared_append(GroupId(1), term, head, [entry].into_iter());
+        assert_eq!(builder.payloads[0].as_ptr(), payload.as_ptr());
+        builder.finish(&mut Vec::new());
+        assert_eq!((builder.payloads.len(), builder.len_bytes()), (0, BATCH_OVERHEAD));
+    }
+}
