@@ -47,6 +47,7 @@ impl StreamId {
     }
 
     /// The ID in the first 16 bytes; zero if there are fewer.
+    #[inline]
     pub fn from_bytes(bytes: &[u8]) -> Self {
         Self(bytes.first_chunk().map_or(0, |id| u128::from_be_bytes(*id)))
     }
@@ -62,10 +63,16 @@ impl fmt::Display for StreamId {
 /// Writes a number at the end of `buffer`, and returns where it begins.
 fn write_digits(mut number: u64, buffer: &mut [u8]) -> usize {
     let mut start = buffer.len();
-    while number > 0 || start == buffer.len() {
+    // Each division waits for the last, so it yields two digits.
+    while number >= 10 {
+        let pair = (number % 100) as u8;
+        start -= 2;
+        buffer[start..start + 2].copy_from_slice(&[b'0' + pair / 10, b'0' + pair % 10]);
+        number /= 100;
+    }
+    if number > 0 || start == buffer.len() {
         start -= 1;
         buffer[start] = b'0' + (number % 10) as u8;
-        number /= 10;
     }
     start
 }
