@@ -127,6 +127,33 @@ fn the_fifth_version_keeps_its_state_and_its_charges() {
     assert_eq!(found, [3_489_405_607_732_431_469, 12_687, 56_005, 57_817, 574_321_629_067_108_509]);
 }
 
+/// Replicas of two releases execute the same entries, so faster code must keep these numbers.
+#[test]
+fn the_sixth_version_keeps_its_replies_its_state_and_its_charges() {
+    let (mut host, mut last, mut sum) = (Host::of_version(ClusterVersion::SIXTH), 0, 0);
+    let random = &mut Rng::with_seed(0);
+    host.say("XGROUP CREATE {t}s g0 0 MKSTREAM");
+    host.say("XGROUP CREATE {t}deep g 0 MKSTREAM");
+    for round in 1..12_000 {
+        let (id, consumer) = (random.u32(..round), random.u8(..4));
+        let on_backlog = match random.u8(..8) {
+            0..3 => format!("XREADGROUP GROUP g c{consumer} STREAMS {{t}}deep >"),
+            3..6 => format!("XACK {{t}}deep g {id}"),
+            6 => format!("XCLAIM {{t}}deep g c{consumer} 0 {id}"),
+            _ => format!("XAUTOCLAIM {{t}}deep g c{consumer} 0 {id} COUNT 5"),
+        };
+        let add = format!("XADD {{t}}deep MAXLEN ~ 9000 {round} f {id}");
+        for command in [add, on_backlog, some_command(random, &mut last)] {
+            let (reply, _) = outcome(&mut host, &command);
+            let text = format!("{reply} {}", sunstar_meter::used());
+            sum = sunstar_base::checksum::crc32c_append(sum, text.as_bytes());
+        }
+    }
+    host.check();
+    let found = [sum.into(), host.machine.bytes(), host.machine.state_hash()];
+    assert_eq!(found, [3_029_444_863, 384_513, 14_543_529_236_352_385_591]);
+}
+
 /// A group that takes in a piece goes by that version from then on.
 #[test]
 fn only_a_piece_with_new_forms_needs_the_sixth_version() {
