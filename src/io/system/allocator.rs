@@ -3,7 +3,11 @@
 
 use std::alloc::{GlobalAlloc, Layout, System};
 
+use libmimalloc_sys::{mi_malloc, mi_zalloc};
 use mimalloc::MiMalloc;
+
+/// Every block of mimalloc has this alignment. Asking for it would take a slower path, which also pads the block.
+const WORD: usize = 8;
 
 /// mimalloc, but for blocks that are aligned to a page, which the system's allocator gives.
 ///
@@ -24,11 +28,19 @@ macro_rules! delegate {
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        if layout.align() <= WORD {
+            // SAFETY: the function takes any size, and `MiMalloc` frees and resizes its blocks.
+            return unsafe { mi_malloc(layout.size()) }.cast();
+        }
         delegate!(layout, alloc(layout))
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        if layout.align() <= WORD {
+            // SAFETY: the function takes any size, and `MiMalloc` frees and resizes its blocks.
+            return unsafe { mi_zalloc(layout.size()) }.cast();
+        }
         delegate!(layout, alloc_zeroed(layout))
     }
 
@@ -47,4 +59,39 @@ unsafe impl GlobalAlloc for Allocator {
 pub(crate) fn purge() {
     // SAFETY: it takes no pointer, and any thread may call it outside the allocator's own functions.
     unsafe { libmimalloc_sys::mi_collect(true) };
+}
+
+#[cfg(test)]
+mod tests {
+    use sunstar_wal::BLOCK;
+
+    use super::*;
+
+    /// The addresses and usable sizes of several blocks that are allocated at one time.
+    fn blocks_of(size: usize, alignment: usize) -> [(usize, usize); 9] {
+        let layout = Layout::from_size_align(size, alignment).unwrap();
+        // SAFETY: no size is zero, and each block is freed once, after its last use.
+        unsafe {
+            std::array::from_fn(|_| Allocator.alloc(layout)).map(|block| {
+                let usable = libmimalloc_sys::mi_usable_size(block.cast());
+                Allocator.dealloc(block, layout);
+                (block.addr(), usable)
+            })
+        }
+    }
+
+    #[test]
+    fn words_are_aligned_without_padding() {
+        for size in [8, 48, 80, 1_280, 20 << 10] {
+            assert_eq!(blocks_of(size, WORD).map(|it| (it.0 % WORD, it.1)), [(0, size); 9]);
+        }
+    }
+
+    /// Otherwise the log's writes are copied once more.
+    #[test]
+    fn a_buffer_of_whole_disk_blocks_is_aligned_for_the_disk() {
+        for count in (1..40).chain([100, 129, 1_000]) {
+            assert_eq!(blocks_of(count * BLOCK, 1).map(|it| it.0 % BLOCK), [0; 9], "{count}");
+        }
+    }
 }
