@@ -35,7 +35,7 @@ use self::snapshots::{SnapshotFiles, Task};
 use self::timing::WriteTimer;
 use super::system::{Bell, BlockMemory, Mailbox, Ring, Transfer, Worker, die};
 
-/// The most buffers of finished transfers that are kept for the next ones, and the largest size of
+/// The most buffers of finished reads that are kept for the next ones, and the largest size of
 /// one.
 const SPARES_MAX: usize = 16;
 const SPARE_BYTES_MAX: usize = 1 << 20;
@@ -123,11 +123,11 @@ impl Disk {
 
     /// Queues a log write, which is durable when it completes.
     pub(super) fn write(&mut self, LogWrite { write, segment, offset, bytes }: LogWrite) {
-        let transfer = self.transfer(write.0, segment, offset, bytes.len());
+        let length = bytes.len();
+        let transfer = self.transfer(write.0, segment, offset, length);
         let mut transfer = transfer.unwrap_or_else(|error| die("opening a log segment", &error));
-        transfer.is_write = true;
-        transfer.memory[..bytes.len()].copy_from_slice(&bytes);
-        self.creator.note_written(bytes.len());
+        (transfer.is_write, transfer.memory) = (true, BlockMemory::holding(bytes));
+        self.creator.note_written(length);
         self.timer.begin(write);
         self.queued.push(transfer);
     }
@@ -142,7 +142,11 @@ impl Disk {
     /// Queues a read of the log.
     pub(super) fn read(&mut self, LogRead { read, segment, offset, length }: LogRead) {
         match self.transfer(read, segment, offset, length) {
-            Ok(transfer) => self.queued.push(transfer),
+            Ok(mut transfer) => {
+                transfer.memory = self.spares.pop().unwrap_or_default();
+                transfer.memory.make_room(length);
+                self.queued.push(transfer);
+            }
             Err(error) => {
                 tracing::warn!(%segment, %error, "reading the log back failed");
                 self.failed_reads.push(read);
@@ -182,7 +186,7 @@ impl Disk {
                 Input::LogReadDone { read: tag, bytes: &[] }
             }
         });
-        if self.spares.len() < SPARES_MAX && memory.capacity() <= SPARE_BYTES_MAX {
+        if !is_write && self.spares.len() < SPARES_MAX && memory.capacity() <= SPARE_BYTES_MAX {
             self.spares.push(memory);
         }
     }
@@ -231,6 +235,7 @@ impl Disk {
         self.snapshots.give(Task::Remove(group));
     }
 
+    /// A read of this place in the log, which has no memory yet.
     fn transfer(
         &mut self,
         tag: u64,
@@ -242,8 +247,6 @@ impl Disk {
         let is_aligned = offset.is_multiple_of(BLOCK as u64) && length.is_multiple_of(BLOCK);
         let fits = offset + length as u64 <= self.segment_bytes;
         assert!(is_aligned && fits, "{length} bytes at {offset} of {segment}");
-        let mut memory = self.spares.pop().unwrap_or_default();
-        memory.make_room(length);
-        Ok(Transfer { tag, is_write: false, file, offset, memory, length })
+        Ok(Transfer { tag, is_write: false, file, offset, memory: BlockMemory::default(), length })
     }
 }

@@ -13,6 +13,19 @@ pub(crate) struct BlockMemory {
 }
 
 impl BlockMemory {
+    /// Takes `bytes` over if they are aligned, and otherwise copies them. The server's allocator aligns a buffer of
+    /// whole blocks.
+    pub(crate) fn holding(bytes: Vec<u8>) -> Self {
+        if bytes.as_ptr().addr().is_multiple_of(BLOCK) {
+            return Self { storage: bytes, aligned: 0 };
+        }
+        let mut storage = Vec::<u8>::with_capacity(bytes.len() + BLOCK);
+        let aligned = storage.as_ptr().align_offset(BLOCK);
+        storage.resize(aligned, 0);
+        storage.extend_from_slice(&bytes);
+        Self { storage, aligned }
+    }
+
     /// Makes room for `length` bytes, which are zeros or what was there before.
     pub(crate) fn make_room(&mut self, length: usize) {
         if self.storage.len() < self.aligned + length {
