@@ -54,10 +54,31 @@ impl Core {
 
     pub(super) fn received_plain(&mut self, token: Token, bytes: &[u8], continues: bool) {
         let Some(socket) = self.sockets.get(token) else { return };
-        if continues || socket.has_input() || !socket.takes_input() {
+        if matches!(socket.role, Role::LinkIn(_)) && !socket.has_ended() {
+            self.received_on_link(token, bytes);
+        } else if continues || socket.has_input() || !socket.takes_input() {
             self.sockets.append_input(token, bytes);
         } else {
             self.consume(token, bytes);
+        }
+    }
+
+    /// Takes a link's bytes frame by frame, so that a frame that spans receive buffers is copied once.
+    fn received_on_link(&mut self, token: Token, mut bytes: &[u8]) {
+        while !bytes.is_empty()
+            && let Some(socket) = self.sockets.get(token)
+        {
+            let is_aligned = bytes.as_ptr().addr().is_multiple_of(size_of::<u64>());
+            if is_aligned && !socket.has_input() && socket.takes_input() {
+                return self.consume(token, bytes);
+            }
+            let count = match socket.missing() {
+                0 => bytes.len(),
+                missing => missing.min(bytes.len()),
+            };
+            self.sockets.append_input(token, &bytes[..count]);
+            self.take_input(token);
+            bytes = &bytes[count..];
         }
     }
 

@@ -36,6 +36,9 @@ const DRAIN_READS_MAX: usize = 1_024;
 /// Buffers handed to the system in one call.
 const SLICES_MAX: usize = 16;
 
+/// The most memory that a link is given for a frame before its bytes arrive.
+const RESERVED_BYTES_MAX: usize = 2 << 20;
+
 /// A connection that belongs to no ring.
 pub(super) struct Handed {
     pub(super) stream: TcpStream,
@@ -65,8 +68,8 @@ pub(super) struct Socket {
     /// The TLS session, if any. With it, `input` is decrypted already and `output` encrypted.
     pub(super) tunnel: Option<Box<Tunnel>>,
 
-    /// Bytes received and not consumed. The buffer grows as bytes arrive, never by the length that
-    /// a header announces.
+    /// Bytes received and not consumed. The buffer grows as bytes arrive. Only a link from a known
+    /// node gets room for the length that a header announces.
     input: AlignedBuf,
     /// Bytes that `input` needs before it is worth looking at.
     needed: usize,
@@ -313,7 +316,16 @@ impl Socket {
     /// Keeps the beginning of a frame that needs `needed` bytes.
     pub(super) fn keep(&mut self, rest: &[u8], needed: usize) {
         self.needed = needed;
+        if matches!(self.role, Role::LinkIn(_)) && self.input.is_empty() && !rest.is_empty() {
+            // A buffer that grows would move a large frame several times.
+            self.input = AlignedBuf::with_capacity(needed.min(RESERVED_BYTES_MAX));
+        }
         self.append_input(rest);
+    }
+
+    /// The bytes that the kept beginning of a frame lacks; 0 if none is kept.
+    pub(super) fn missing(&self) -> usize {
+        if self.has_input() { self.needed.saturating_sub(self.input.len()) } else { 0 }
     }
 
     /// Takes the input or the end that [`is_unread`](Self::is_unread) announces. The end comes

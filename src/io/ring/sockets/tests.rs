@@ -1,7 +1,7 @@
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
-use sunstar_base::Micros;
+use sunstar_base::{CoreId, Micros, NodeId, PeerCore};
 use sunstar_testbed::machine::or_stand_aside;
 
 use super::super::role::CloseReason;
@@ -243,5 +243,23 @@ fn a_call_to_nobody_ends() {
             .connect(other.local_addr().unwrap(), None, Role::Calling, |_| true)
             .unwrap();
         assert!(table.input(token).is_err());
+    });
+}
+
+#[test]
+fn only_a_link_gets_room_for_a_whole_frame_at_once() {
+    on_every_kernel(|mut table| {
+        let link = Role::LinkIn(PeerCore { node: NodeId(2), core: CoreId(0) });
+        for (role, capacity) in [(link, 3_000), (Role::Client, 4_000)] {
+            let (token, _other) = table.accept(role);
+            let socket = table.socket(token);
+            socket.keep(&[1; 1_000], 3_000);
+            for missing in [2_000, 1_000] {
+                assert_eq!(socket.missing(), missing);
+                socket.append_input(&[1; 1_000]);
+            }
+            assert_eq!(socket.take_input().ok().map(|it| it.capacity()), Some(capacity));
+            assert_eq!(socket.missing(), 0);
+        }
     });
 }
