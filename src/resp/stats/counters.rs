@@ -192,7 +192,8 @@ impl Statistics {
             Shape::Value if applied.effect == Effect::Done => self.hits += 1,
             Shape::Value => self.misses += 1,
             Shape::Reply | Shape::Transaction | Shape::Queued | Shape::Step { .. } => {
-                self.add_lookups(applied.number);
+                // A step that has waited for a lock has `Applied::SERVED` in the place of the counts.
+                self.add_lookups(applied.number.max(0));
             }
             // The sequencer says which of its reads count.
             Shape::Ok | Shape::Number | Shape::Watcher | Shape::Sequenced(_) => {}
