@@ -135,6 +135,16 @@ impl Plan {
     pub(super) fn make_spreading(&mut self) {
         self.shape.cores.truncate(3);
         (self.shape.groups, self.shape.gathers) = (self.shape.groups.max(2), true);
+        self.add_plain_clients();
+    }
+
+    /// Spreads the slots over so many groups from the start, for plain Redis clients.
+    pub(super) fn spread_over(&mut self, groups: u32) {
+        (self.shape.groups, self.shape.gathers) = (groups, false);
+        self.add_plain_clients();
+    }
+
+    fn add_plain_clients(&mut self) {
         let patience = self.gateways.map_or(Micros::from_secs(4), |it| it.patience);
         (self.gateways, self.upgrade_after) = (Some(Gateways { forward: true, patience }), None);
         self.shape.limits.work_max = self.shape.limits.work_max.max(COLLECTIONS_WORK);

@@ -79,6 +79,9 @@ pub fn run(seed: u64, limits: &Limits, watch: &mut Watch<'_>) -> Report {
     if limits.supervised {
         plan.make_supervised();
     }
+    if let Some(groups) = limits.groups {
+        plan.spread_over(groups);
+    }
     if limits.sparse {
         plan.shape.make_sparse();
     }

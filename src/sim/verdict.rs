@@ -32,6 +32,9 @@ pub struct Limits {
     /// Six nodes in three zones repair and balance by themselves.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub supervised: bool,
+    /// The cluster has so many groups, and its Redis clients use keys of any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub groups: Option<u32>,
     /// Two clusters go through what operators do over the years, in the place of a storm.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lives: bool,
