@@ -5,6 +5,8 @@ sunstar_base::planted_bugs! {
     DoubtDropsHolds,
     /// The record of the decision is removed although a slot has not executed its writes.
     DecisionForgottenEarly,
+    /// A transaction is abandoned although its commit was sent.
+    AbandonedAfterCommit,
     /// A rehearsal that has only read validates its keys at a leader that may have been deposed.
     ValidatedByDeposedLeader,
 }

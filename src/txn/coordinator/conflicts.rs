@@ -7,6 +7,9 @@ use sunstar_base::{Micros, Slot, Time};
 use crate::answer::Answer;
 use crate::locks::{ANY_OWNER, OVERDUE, Verb};
 
+/// How often a shared transaction may repeat a round at once, before it waits its turn.
+const RETRIES_MAX: usize = 3;
+
 #[derive(Debug, Default)]
 pub(super) struct Conflicts {
     /// The slots that met a lock in this round, each with the keys to wait for if its group has a lock queue.
@@ -23,6 +26,8 @@ pub(super) struct Conflicts {
     pub(super) is_overdue: bool,
     /// The slots in whose queues the transaction has a place. It keeps them to its end, so each attempt gets further than the last.
     places: BTreeSet<Slot>,
+    /// How many rounds were repeated at once.
+    retries: usize,
 }
 
 impl Conflicts {
@@ -69,6 +74,16 @@ impl Conflicts {
     pub(super) fn note_answer(&mut self, answer: Option<&[u8]>) {
         self.is_overdue |= answer.is_some_and(|it| it.starts_with(OVERDUE));
         self.is_in_vain |= answer.is_none() || self.is_overdue;
+    }
+
+    /// Ends the round so that it is repeated at once, if that is much cheaper than preparing the `locked` slots again.
+    pub(super) fn maybe_retry(&mut self, locked: usize) -> bool {
+        let pays = self.retries < RETRIES_MAX && 2 * self.met.len() < locked;
+        if pays {
+            self.retries += 1;
+            self.forget_round();
+        }
+        pays
     }
 
     /// Forgets this round's conflicts, because the round has failed for another reason.

@@ -702,6 +702,14 @@ impl<B: Buffer, E> Coordinator<B, E> {
             self.phase = Phase::Failing(Some(Failure::Held), slot);
             return;
         }
+        // Most locks are gone a round or two later. Asking again at once takes no place in a queue, so it cannot deadlock.
+        if self.terms.is_shared
+            && self.step == Step::Hold
+            && self.conflicts.maybe_retry(self.locked.len())
+        {
+            self.phase = Phase::Queued;
+            return;
+        }
         // A transaction that waits for an overdue lock must not pass the delay on to its other keys.
         let yields =
             self.conflicts.must_yield || self.locked.is_empty() || self.conflicts.is_overdue;

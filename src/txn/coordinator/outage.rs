@@ -16,6 +16,7 @@ use sunstar_base::Slot;
 
 use super::host::{Buffer, Failure, Host};
 use super::{Coordinator, Phase, Probe, Told};
+use crate::planted::{PlantedBug, is_planted};
 use crate::step::Step;
 
 impl<B: Buffer, E> Coordinator<B, E> {
@@ -35,17 +36,35 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     /// Tells the coordinator that further groups seem down. It releases its locks at once if a step in flight may wait for one of them.
     pub fn review_outages(&mut self, host: &mut impl Host<B>) {
-        let is_undecided = matches!(
-            self.phase,
-            Phase::Preparing
-                | Phase::Queued
-                | Phase::Failing(..)
-                | Phase::Yielding(_)
-                | Phase::Probing(_)
-        );
-        if is_undecided && self.in_flight > 0 && !self.is_stalled() {
+        if self.can_let_go() && !self.is_stalled() {
             self.maybe_stall(host);
         }
+    }
+
+    /// Releases the transaction's locks at once and lets it make no further attempt, unless its commit was sent. Returns
+    /// whether it has: the transaction then has had no effect, and will have none.
+    pub fn maybe_abandon(&mut self, host: &mut impl Host<B>) -> bool {
+        if !self.can_let_go() {
+            return is_planted(PlantedBug::AbandonedAfterCommit);
+        }
+        self.probe(Vec::new(), BTreeSet::new(), host);
+        self.give_up();
+        let calls = self.conflicts.leave(self.terms.ticket);
+        self.send_all(calls, host);
+        true
+    }
+
+    /// Whether the transaction waits for steps of which none can commit it.
+    const fn can_let_go(&self) -> bool {
+        self.in_flight > 0
+            && matches!(
+                self.phase,
+                Phase::Preparing
+                    | Phase::Queued
+                    | Phase::Failing(..)
+                    | Phase::Yielding(_)
+                    | Phase::Probing(_)
+            )
     }
 
     /// Begins to probe if this round needs a group that seems down. Returns whether it has.
