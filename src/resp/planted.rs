@@ -19,4 +19,8 @@ sunstar_base::planted_bugs! {
     AgesIgnored,
     /// Clients that share a commit get each other's replies.
     MergedRepliesSwapped,
+    /// The primary slot of a shared commit is in a group that some of its clients do not need.
+    PrimaryOfStranger,
+    /// A closed-loop client that does not come back is waited for without an end.
+    RegularAwaitedForEver,
 }

@@ -4,6 +4,7 @@ mod across;
 mod across_blocking;
 mod across_cache;
 mod across_copies;
+mod across_crowds;
 mod across_grouped;
 mod across_guests;
 mod across_isolation;

@@ -38,8 +38,10 @@ impl Core {
         if self.gather.begins_round(self.now) {
             self.serve_held();
         }
-        if let Some(listener) = self.resp.as_mut().filter(|it| it.transport.gateway.wants_turn()) {
-            listener.transport.gateway.begin_turn(self.now);
+        if let Some(gateway) = self.resp.as_mut().map(|it| &mut it.transport.gateway)
+            && (gateway.wants_turn() || gateway.turn_due().is_some_and(|due| due <= self.now))
+        {
+            gateway.begin_turn(self.now);
         }
         self.pump_gateway();
         let has_worked = self.finish_turn();

@@ -17,7 +17,13 @@ impl Core {
 
         let until_tick = Wait { events: 1, at_most: self.ticks.next().since(self.now) };
         let mut wait = self.gather.wait(self.now).unwrap_or(until_tick);
-        let precise = [self.reactor.write_due(), self.reactor.reads_due(), self.reactor.beat_due()];
+        let pipelines_due = self.resp.as_ref().and_then(|it| it.transport.gateway.turn_due());
+        let precise = [
+            pipelines_due,
+            self.reactor.write_due(),
+            self.reactor.reads_due(),
+            self.reactor.beat_due(),
+        ];
         for due in precise.into_iter().flatten() {
             wait.at_most = wait.at_most.min(due.since(self.now));
         }

@@ -6,6 +6,7 @@ use sunstar_base::Slot;
 use sunstar_client::Completion;
 use sunstar_placement::ShardMap;
 
+use super::habit::Habit;
 use super::logged_reads::LoggedReads;
 use super::notes::Notes;
 use super::pending::{HeldMessage, Pending};
@@ -36,6 +37,7 @@ pub(crate) struct Burst {
     /// The slots that the burst's commands read and write.
     pub(crate) reached: Reached,
     pub(crate) logged_reads: LoggedReads,
+    pub(crate) habit: Habit,
     /// The arguments of the burst's commands, for the slow log.
     pub(crate) notes: Notes,
     /// How the burst keeps its order. It is set before the first command joins.
@@ -69,6 +71,7 @@ impl Default for Burst {
             in_flight: 0,
             reached: Reached::default(),
             logged_reads: LoggedReads::default(),
+            habit: Habit::default(),
             notes: Notes::default(),
             order: Order::None,
             map: None,

@@ -6,7 +6,7 @@ use sunstar_wire::resp::Writer;
 
 use super::output::Output;
 use super::state::Context;
-use crate::connection::{Awaited, Reason, Stall};
+use crate::connection::{Awaited, Reason, Stall, Whereabouts};
 
 impl Context {
     /// Answers a command that has waited for other cores or the broker.
@@ -73,6 +73,10 @@ impl Context {
         self.outbox.touched.push(connection);
         let has_more =
             state.input.is_paused || !state.input.is_empty() || state.multi.exec.is_some();
+        if has_more && state.burst.habit.awaited == Some(Whereabouts::Away) {
+            // The client's next bytes begin the burst, or else the sequencer does.
+            return;
+        }
         if is_idle && (has_more || state.input.has_ended && !state.is_closing) {
             self.outbox.ready.push_back(connection);
         } else if is_idle && let Some(bytes) = state.take_held() {

@@ -5,7 +5,7 @@ use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_client::{Applied, Outcome, Rejection};
 
 use crate::connection::{
-    Connection, Executed, LongReply, PART_BYTES, Pending, Progress, REPLIES_MAX, Shape,
+    Connection, Executed, LongReply, PART_BYTES, Pending, Progress, REPLIES_MAX, Shape, Whereabouts,
 };
 use crate::context::{CutReason, Flow, Output};
 use crate::gateway::Gateway;
@@ -16,6 +16,9 @@ use crate::tracking::{note_executed, note_write};
 
 /// Bytes that a socket is given at once, at most. More are given in parts.
 const SENT_MAX: usize = 2 << 20;
+
+/// The bytes of replies that are worth sending before their round has ended.
+const KEPT_MAX: usize = 16 << 10;
 
 /// Reply buffers kept for reuse, at most.
 const SPARES_MAX: usize = 256;
@@ -242,7 +245,9 @@ impl Gateway {
         if state.is_closing && state.is_settled() && !state.is_gone {
             self.cx.outbox.emit(Output::Close { connection });
         }
-        if state.replies.out.is_empty() {
+        let is_kept = state.burst.habit.awaited == Some(Whereabouts::Running)
+            && state.replies.out.len() < KEPT_MAX;
+        if state.replies.out.is_empty() || is_kept {
             return None;
         }
         let bytes = std::mem::take(&mut state.replies.out);

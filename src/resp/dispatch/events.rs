@@ -90,6 +90,13 @@ impl Gateway {
     pub fn begin_turn(&mut self, now: Time) {
         self.cx.advance(now);
         self.cx.begin_turn();
+        self.router.sequencer.tick(self.cx.now);
+    }
+
+    /// When pipelines stop waiting for each other. That may be sooner than the next tick, and [`begin_turn`](Self::begin_turn) suffices.
+    #[inline]
+    pub const fn turn_due(&self) -> Option<Time> {
+        self.router.sequencer.deadline()
     }
 
     /// Sets how far the node is in applying its log after a start; `None` once it serves.
@@ -189,6 +196,9 @@ impl Gateway {
         self.cx.calls.core.handle_timeout(self.cx.now);
         self.router.send_delayed(&mut self.cx);
         self.router.sequencer.tick(self.cx.now);
+        if self.router.merger.mark_late(self.cx.now) {
+            self.router.review_outages(&mut self.cx);
+        }
         self.barriers.tick(self.cx.now);
         announce_changes(self);
         self.cx.maybe_resume();

@@ -21,6 +21,9 @@ impl Gateway {
         let bytes = if state.input.has_ended { &[] } else { bytes };
         if !bytes.is_empty() {
             state.client.heard = self.cx.now;
+            if state.burst.habit.come_back(self.cx.now) {
+                self.router.sequencer.welcome_back(state.id);
+            }
             if let Some(libraries) = &mut state.libraries {
                 libraries.are_current = false;
             }

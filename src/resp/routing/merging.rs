@@ -2,9 +2,9 @@
 
 use std::rc::Rc;
 
-use sunstar_base::{Micros, Time};
+use sunstar_base::Micros;
 
-use super::commit::{BatchEvents, Commit, Entry, Need, SharedBatch, Whose};
+use super::commit::{BatchEvents, Commit, Entry, Need, SharedBatch};
 use super::state::{MultiStep, Router};
 use crate::context::Context;
 use crate::node::Mode;
@@ -34,11 +34,7 @@ impl Router {
         }
         for (batch, outcome) in self.merger.events.decided.take() {
             let is_committed = outcome.is_ok();
-            let members = self.merger.end(
-                batch,
-                outcome,
-                Time(cx.now.0.saturating_sub(cx.settings.timeout.0 / 2)),
-            );
+            let members = self.merger.end(cx, batch, outcome);
             // The commit has counted one transaction; each further member counts as another.
             let others = if is_committed { members.len() as u64 - 1 } else { 0 };
             self.coordination.count(|it| it.committed += others);
@@ -47,7 +43,7 @@ impl Router {
             }
         }
 
-        for shared in self.merger.take_batches() {
+        for shared in self.merger.take_batches(cx.now) {
             let mut batch = shared.borrow_mut();
             let (mut steps, slots) = (cx.steps(Mode::Plain, 0), batch.slots().collect::<Vec<_>>());
             let commit = Commit::begin(
@@ -85,10 +81,20 @@ impl BatchCommit {
         }
     }
 
+    /// Lets the strangers of a late batch go on by themselves, if it can still be kept from committing.
+    fn maybe_split(&mut self, steps: &mut Steps<'_>) {
+        if self.batch.borrow().holds_up_strangers(!self.commit.is_prompt())
+            && self.commit.maybe_abandon(steps)
+        {
+            self.decide(Err(Refusal::Unshared.into()));
+            self.events.released.borrow_mut().append(&mut self.needs);
+        }
+    }
+
     /// Reports to the merger what the commit's new phase means for other work on its keys.
     fn update_merger(&mut self) {
         let is_stalled = self.commit.is_stalled();
-        if is_stalled && self.batch.borrow().whose() == Whose::Several {
+        if is_stalled && self.batch.borrow().is_shared() {
             // Some of the members may not need the group that is down.
             self.commit.give_up();
             self.decide(Err(Refusal::Unshared.into()));
@@ -100,8 +106,10 @@ impl BatchCommit {
         }
         let is_open = self.commit.is_yielding() && !self.batch.borrow().is_aside;
         self.batch.borrow_mut().entry = if is_open { Entry::Unbound } else { Entry::Nobody };
-        let is_delayed =
-            !self.commit.is_prompt() && std::mem::take(&mut self.batch.borrow_mut().paces);
+        let is_delayed = self.batch.borrow_mut().party.as_mut().is_some_and(|party| {
+            party.has_yielded |= self.commit.is_yielding();
+            !self.commit.is_prompt() && std::mem::take(&mut party.paces)
+        });
         self.events.has_opened.update(|it| it || is_open || is_delayed);
     }
 }
@@ -121,6 +129,7 @@ impl MultiStep for BatchCommit {
         if let Some(last) = steps.last_request().filter(|_| self.commit.is_forgetting()) {
             last.pause = pause;
         }
+        self.maybe_split(steps);
         self.update_merger();
         Ok(())
     }
@@ -132,6 +141,7 @@ impl MultiStep for BatchCommit {
     fn review_outages(&mut self, steps: &mut Steps<'_>) {
         self.take_members();
         self.commit.review_outages(steps);
+        self.maybe_split(steps);
         self.update_merger();
     }
 }

@@ -109,7 +109,7 @@ impl Router {
         self.multi_steps.extend((in_flight.awaited > 0).then_some((number, in_flight)));
     }
 
-    /// Has the transactions that wait for a group that now seems down release their locks in the other groups.
+    /// Has the transactions that wait for a group that now seems down, or that hold up strangers, release their locks in the other groups.
     #[cold]
     pub(crate) fn review_outages(&mut self, cx: &mut Context) {
         let mut multi_steps = std::mem::take(&mut self.multi_steps);
@@ -124,9 +124,15 @@ impl Router {
         self.multi_steps = multi_steps;
     }
 
-    /// When the next delayed step is due, or the sequencer's next timeout.
+    /// When the next delayed step is due, or the next timeout of the sequencer or the merger.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.delayed.keys().take(1).copied().chain(self.sequencer.deadline()).min()
+        self.delayed
+            .keys()
+            .take(1)
+            .copied()
+            .chain(self.sequencer.deadline())
+            .chain(self.merger.deadline())
+            .min()
     }
 
     /// Sends the steps whose time has come.

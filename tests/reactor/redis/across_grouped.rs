@@ -58,7 +58,7 @@ fn each_other_group_gets_one_prepare_and_one_commit() {
 }
 
 #[test]
-fn clients_share_a_commit_if_they_need_the_same_groups() {
+fn clients_share_a_commit_if_they_have_a_group_in_common() {
     let mut door = three_groups();
     let clients = [door.connect_to(1), door.connect_to(1), door.connect_to(1)];
     door.call(clients[0], "MSET a 0 b 0 c 0");
@@ -69,21 +69,17 @@ fn clients_share_a_commit_if_they_need_the_same_groups() {
     door.ask(clients[2], "DEL {a}none c");
     door.pass(QUIET);
     assert_eq!(clients.map(|it| door.heard(it)), ["+OK", "+OK +QUEUED +QUEUED *2 :1 :2", ":1"]);
-    assert_eq!(
-        count_sent(&door, b"\x04\0\0\0HOLD"),
-        2,
-        "one for the first two, and one for the third"
-    );
+    assert_eq!(count_sent(&door, b"\x04\0\0\0HOLD"), 2, "one for each group beside that of `a`");
 }
 
 #[test]
-fn clients_that_come_behind_four_commits_share_the_next_unless_those_wait_for_a_lock() {
+fn clients_that_come_behind_two_commits_share_the_next_unless_those_wait_for_a_lock() {
     for is_locked in [false, true] {
         let mut door = three_groups();
         let clients: Vec<_> = (0..9).map(|_| door.connect_to(1)).collect();
         door.call(clients[0], "MSET a 0 b 0");
         if is_locked {
-            interrupt(&mut door, "MSET {a}0 0 {b}0 0 {b}1 0 {b}2 0 {b}3 0", 3);
+            interrupt(&mut door, "MSET {a}0 0 {b}0 0 {b}1 0", 3);
         }
         door.frames.clear();
         for (number, &client) in clients.iter().enumerate() {
@@ -93,9 +89,9 @@ fn clients_that_come_behind_four_commits_share_the_next_unless_those_wait_for_a_
         door.pass(QUIET);
         let answered = clients.iter().filter(|&&it| door.heard(it) == "+OK").count();
         if is_locked {
-            assert_eq!(answered, 5);
+            assert_eq!(answered, 7);
         } else {
-            assert_eq!((answered, count_sent(&door, b"\x04\0\0\0HOLD")), (9, 5));
+            assert_eq!((answered, count_sent(&door, b"\x04\0\0\0HOLD")), (9, 3));
         }
     }
 }

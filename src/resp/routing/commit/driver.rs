@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use sunstar_base::{Micros, Slot, Time, WallTime};
+use sunstar_base::{GroupId, Micros, Slot, Time, WallTime};
 use sunstar_client::Rejection;
 use sunstar_kv::{Rehearsal, Setting, Situation};
 use sunstar_txn::coordinator::{Buffer, Coordinator, Event, Failure as Cause, Host, Method, Start};
@@ -12,6 +12,7 @@ use sunstar_txn::{Answer, Keepers, SlotRanges, Transaction, Unfinished};
 use super::coordination::Coordination;
 use super::legacy::SizeProbes;
 use crate::plan::{Step, Steps};
+use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::{
     Answered, Charge, Code, Failure, Refusal, Rope, Shared, UNANSWERED, UNREADABLE,
 };
@@ -27,20 +28,25 @@ pub(crate) struct Commit {
     probes: Option<SizeProbes>,
     /// The size in bytes of all receipts that prepared slots have returned so far.
     collected: usize,
+    /// The groups in which the primary slot should be; empty if any will do.
+    homes: Vec<GroupId>,
 }
 
 /// Whose work a transaction does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) enum Whose {
     One,
     /// The work of one blocked client, which has waited since this time.
     Woken(WallTime),
     Several,
+    /// The work of several clients that need not share a key. All of them need these groups.
+    Strangers(Vec<GroupId>),
 }
 
 /// The gateway, as the coordinator sees it during one event.
 struct GatewayHost<'a, 'b> {
     shared: &'a Coordination,
+    homes: &'a [GroupId],
     steps: &'a mut Steps<'b>,
     rehearsal: &'a mut Option<(Rehearsal, Charge)>,
 }
@@ -56,13 +62,16 @@ impl Commit {
     ) -> Self {
         let (since, is_woken) = match whose {
             Whose::Woken(since) => (since, true),
-            Whose::One | Whose::Several => (shared.next_since(steps.now, steps.wall), false),
+            _ => (shared.next_since(steps.now, steps.wall), false),
         };
-        let how = Start { since, method, is_woken, is_shared: whose == Whose::Several };
+        let is_shared = matches!(whose, Whose::Several | Whose::Strangers(_));
+        let how = Start { since, method, is_woken, is_shared };
+        let homes = if let Whose::Strangers(common) = whose { common } else { Vec::new() };
         let mut rehearsal = None;
-        let mut host = GatewayHost { shared: &shared, steps, rehearsal: &mut rehearsal };
+        let mut host =
+            GatewayHost { shared: &shared, homes: &homes, steps, rehearsal: &mut rehearsal };
         let machine = Coordinator::begin(call, slots, how, &mut host);
-        Self { shared, machine, rehearsal, probes: None, collected: 0 }
+        Self { shared, machine, rehearsal, probes: None, collected: 0, homes }
     }
 
     /// Finishes the transaction of a gateway or a client that may be gone.
@@ -71,9 +80,9 @@ impl Commit {
         left: Unfinished,
         steps: &mut Steps<'_>,
     ) -> Self {
-        let mut host = GatewayHost { shared: &shared, steps, rehearsal: &mut None };
+        let mut host = GatewayHost { shared: &shared, homes: &[], steps, rehearsal: &mut None };
         let machine = Coordinator::take_over(left, &mut host);
-        Self { shared, machine, rehearsal: None, probes: None, collected: 0 }
+        Self { shared, machine, rehearsal: None, probes: None, collected: 0, homes: Vec::new() }
     }
 
     /// Takes the outcome of a step. Returns the transaction's reply, exactly once, when that is known.
@@ -96,7 +105,12 @@ impl Commit {
         {
             self.probes = Some(SizeProbes::default());
         }
-        let mut host = GatewayHost { shared: &self.shared, steps, rehearsal: &mut self.rehearsal };
+        let mut host = GatewayHost {
+            shared: &self.shared,
+            homes: &self.homes,
+            steps,
+            rehearsal: &mut self.rehearsal,
+        };
         let result = self.machine.take(slot, outcome.map_err(cause_of), &mut host);
         self.rehearsal.take_if(|_| !self.machine.needs_rehearsal());
         let result = result?;
@@ -114,7 +128,12 @@ impl Commit {
 
     /// Releases the transaction's locks if it needs a group that now seems down.
     pub(crate) fn review_outages(&mut self, steps: &mut Steps<'_>) {
-        let mut host = GatewayHost { shared: &self.shared, steps, rehearsal: &mut self.rehearsal };
+        let mut host = GatewayHost {
+            shared: &self.shared,
+            homes: &self.homes,
+            steps,
+            rehearsal: &mut self.rehearsal,
+        };
         self.machine.review_outages(&mut host);
     }
 
@@ -126,6 +145,17 @@ impl Commit {
     /// Whether the transaction is in its first attempt, and has had to wait for nothing.
     pub(crate) const fn is_prompt(&self) -> bool {
         self.machine.is_prompt()
+    }
+
+    /// Ends the transaction without an effect, unless its commit was sent. Returns whether it has.
+    pub(crate) fn maybe_abandon(&mut self, steps: &mut Steps<'_>) -> bool {
+        let mut host = GatewayHost {
+            shared: &self.shared,
+            homes: &self.homes,
+            steps,
+            rehearsal: &mut self.rehearsal,
+        };
+        self.machine.maybe_abandon(&mut host)
     }
 
     /// Lets a stalled transaction make no further attempt.
@@ -190,7 +220,10 @@ impl Host<Rope> for GatewayHost<'_, '_> {
     }
 
     fn choose_home(&self, slots: &[Slot]) -> Slot {
-        self.shared.most_contested(slots)
+        let is_fit = |slot: &Slot| self.homes.contains(&self.steps.view.group_of(*slot));
+        let fit: Vec<_> = slots.iter().copied().filter(is_fit).collect();
+        let is_free = fit.is_empty() || is_planted(PlantedBug::PrimaryOfStranger);
+        self.shared.most_contested(if is_free { slots } else { &fit })
     }
 
     fn pause(&mut self, longest: Micros) -> Micros {

@@ -4,9 +4,7 @@
 //! flight for a key. Those that come meanwhile wait, and then go together as one call, in the order in which they came.
 //! The more clients compete, the more each round carries.
 //!
-//! Drafted transactions that need the same groups share a commit too, as *strangers*. They would send the same steps to the
-//! same groups anyway. Those of one turn go together. While a few such commits are under way the next ones wait, so batches
-//! grow by themselves under load.
+//! Transactions that share no key may share a commit too (`strangers`).
 //!
 //! ```text
 //! waiting ── its keys are free ───▶ one commit of all that share keys ──┬─ committed ─▶ each gets its reply
@@ -17,37 +15,20 @@
 //! several members, each tries again by itself. A single one is *set aside*, and only its own connection waits for it.
 
 use std::cell::{Cell, RefCell};
-
 use std::rc::Rc;
 
-use sunstar_base::call::call_of;
-use sunstar_base::collections::{Map, Set, VecMap};
-use sunstar_base::{ConnectionId, GroupId, Slot, Time};
+use sunstar_base::collections::{Map, Set};
+use sunstar_base::{ConnectionId, Slot, Time};
 use sunstar_kv::{KeyLock, LockMode, named_keys};
-use sunstar_txn::EACH;
 use sunstar_txn::coordinator::Method;
-use sunstar_wire::resp::elements_of;
 
-use super::driver::Whose;
+use super::batch::{Batch, Member, Need, SharedBatch};
+use super::strangers::Strangers;
 use crate::connection::Pending;
 use crate::context::Context;
-use crate::plan::{Merged, Request, Sources, Step};
+use crate::plan::Request;
 use crate::planted::{PlantedBug, is_planted};
-use crate::protocol::{Answered, Code, Failure, Refusal, Rope, UNANSWERED};
-
-/// The most bytes that the calls of one batch may have together.
-const CALLS_MAX: usize = 512 << 10;
-
-/// The largest weight of a batch: one for each key. A script weighs more, because a conflict runs all scripts again.
-const WEIGHT_MAX: usize = 1_024;
-const SCRIPT_WEIGHT: usize = 4;
-
-/// The weight up to which a batch takes members that need none of its keys. A heavier batch saves little more, and is
-/// ever more likely to meet another gateway's locks.
-const STRANGERS_WEIGHT_MAX: usize = 256;
-
-/// The most batches of strangers that are under way to the same groups. Batches that are full or delayed do not count.
-const STRANGER_BATCHES_MAX: usize = 4;
+use crate::protocol::{Answered, Failure, Refusal, UNANSWERED};
 
 /// The most batches that may be rehearsed at a time. Each has a stack, and may have an interpreter.
 const REHEARSED_MAX: usize = 256;
@@ -60,8 +41,7 @@ pub(crate) struct Merger {
     taken: Map<Need, SharedBatch>,
     /// The keys and pipelines of decided batches that still have their locks, each with the number of such batches.
     releasing: Map<Need, usize>,
-    /// The batches that strangers have begun, by their groups, oldest first.
-    strangers: VecMap<Vec<GroupId>, Vec<SharedBatch>>,
+    strangers: Strangers,
     /// The connections whose work is set aside, each with the number of such batches.
     aside: Map<ConnectionId, usize>,
     /// How many batches in flight may be rehearsed, not counting those that are set aside.
@@ -69,14 +49,6 @@ pub(crate) struct Merger {
     /// Work has been added since `take_batches` last looked at `waiting`.
     has_changed: bool,
     pub(crate) events: Rc<BatchEvents>,
-}
-
-/// A key or a pipeline, which only one of a core's batches may use at a time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Need {
-    Key(KeyLock),
-    /// A client's pipeline, whose commands must commit in order.
-    Pipeline(ConnectionId),
 }
 
 /// The events of batches in flight that the merger has not handled yet.
@@ -89,56 +61,6 @@ pub(crate) struct BatchEvents {
     pub(crate) released: RefCell<Vec<Need>>,
     /// A batch in flight accepts new members again, or no longer keeps strangers waiting.
     pub(crate) has_opened: Cell<bool>,
-}
-
-/// One client's work in a batch. It is a step of a multi-step command.
-#[derive(Debug)]
-pub(crate) struct Member {
-    since: Time,
-    pub(crate) number: u64,
-    pub(crate) step: Step,
-    pub(crate) pending: Pending,
-    call: Rope,
-    work: Box<Merged>,
-    needs: Vec<Need>,
-    /// The groups that the work needs, in ascending order, if it may go with strangers.
-    groups: Option<Vec<GroupId>>,
-    /// The most members that this member's batch may have. Low after a failed batch, if later commands wait for this one.
-    members_max: usize,
-}
-
-#[derive(Debug, Default)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
-pub(crate) struct Batch {
-    members: Vec<Member>,
-    bytes: usize,
-    weight: usize,
-    /// The method of committing that suits all members.
-    pub(crate) method: Method,
-    has_records: bool,
-    /// The primary slot that some members require, if any does.
-    pub(crate) primary: Option<Slot>,
-    pub(crate) entry: Entry,
-    /// Members have been added since the batch's call was last built.
-    has_grown: bool,
-    /// The batch is set aside while its group seems down, and no longer keeps other work off its keys.
-    pub(crate) is_aside: bool,
-    /// Further strangers wait for this batch to end, once there are enough such batches.
-    pub(crate) paces: bool,
-}
-
-/// A batch to which the merger adds members. Its commit in flight takes them up before its next step.
-pub(crate) type SharedBatch = Rc<RefCell<Batch>>;
-
-/// Which work may still join a batch.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) enum Entry {
-    /// Any work may join, because the batch has not begun.
-    Anybody,
-    /// Only work that needs no other primary slot or method may join, because the batch has chosen both.
-    Unbound,
-    #[default]
-    Nobody,
 }
 
 impl Merger {
@@ -154,7 +76,9 @@ impl Merger {
         let keys = keys.into_iter().map(|key| Need::Key(key.exclusive()));
         let needs =
             keys.chain(work.is_pipelined.then_some(Need::Pipeline(pending.connection))).collect();
-        let is_sociable = work.method == Method::Drafted && work.primary.is_none();
+        let is_sociable = work.method == Method::Drafted
+            && work.primary.is_none()
+            && !work.slots.iter().any(|&slot| cx.seems_down(slot));
         let groups = (is_sociable && cx.rules.prepares_groups()).then(|| {
             let mut groups: Vec<_> = work.slots.iter().map(|&it| cx.view.group_of(it)).collect();
             groups.sort_unstable();
@@ -203,13 +127,14 @@ impl Merger {
     /// Frees the keys of a decided batch, and returns its members with their outcomes. Its `RUN`s have been sent, and the next
     /// batch's prepares follow them on the same channels. Reads do not, so a rehearsal waits until they are answered.
     ///
-    /// If the batch has timed out, so would the work that waits behind it. That fails too, unless it came after `late`.
+    /// If the batch has timed out, so would the work that waits behind it. That fails too, if it has waited for half a timeout.
     pub(crate) fn end(
         &mut self,
+        cx: &Context,
         batch: Batch,
         outcome: Answered,
-        late: Time,
     ) -> Vec<(Member, Answered)> {
+        self.strangers.note_end(cx.now, &batch);
         let aside = batch.is_aside.then(|| batch.members[0].pending.connection);
         if let Some(connection) = aside {
             let count = self.aside.remove(&connection).expect("it was set aside");
@@ -226,9 +151,8 @@ impl Merger {
             let stuck: Set<_> = batch.needs().collect();
             let is_doomed = |it: &mut Member| {
                 let is_behind = aside == Some(it.pending.connection)
-                    || it.needs.iter().any(|need| stuck.contains(need))
-                    || it.groups.is_some() && it.groups == batch.members[0].groups;
-                it.since <= late && is_behind
+                    || it.needs.iter().any(|need| stuck.contains(need));
+                cx.now.since(it.since).0 >= cx.settings.timeout.0 / 2 && is_behind
             };
             doomed.extend(
                 self.waiting.extract_if(.., is_doomed).map(|it| (it, Err(Refusal::Late.into()))),
@@ -262,7 +186,7 @@ impl Merger {
     }
 
     /// Batches the waiting work that can go, and returns the new batches. Later work cannot overtake work that stays.
-    pub(crate) fn take_batches(&mut self) -> Vec<SharedBatch> {
+    pub(crate) fn take_batches(&mut self, now: Time) -> Vec<SharedBatch> {
         self.has_changed = false;
         self.events.has_opened.set(false);
         for need in self.events.released.take() {
@@ -270,10 +194,7 @@ impl Merger {
             self.releasing.extend((count > 1).then_some((need, count - 1)));
         }
         let (mut batches, mut wanted) = (Vec::new(), Set::default());
-        self.strangers.retain(|_, batches| {
-            batches.retain(|batch| batch.borrow().paces);
-            !batches.is_empty()
-        });
+        self.strangers.begin_batching();
         for member in std::mem::take(&mut self.waiting) {
             if !self.aside.is_empty() && self.aside.contains_key(&member.pending.connection) {
                 self.waiting.push(member);
@@ -292,8 +213,9 @@ impl Merger {
             if found.as_ref().is_none_or(fits)
                 && !is_early
                 && !needs.iter().any(|need| wanted.contains(need))
-                && let Some(batch) = found.or_else(|| self.find_batch(&member, &mut batches))
+                && let Some(batch) = found.or_else(|| self.find_batch(now, &member))
             {
+                batches.extend(batch.borrow().members.is_empty().then(|| batch.clone()));
                 self.taken.extend(needs.iter().map(|&need| (need, batch.clone())));
                 let mut batch = batch.borrow_mut();
                 self.rehearsed += usize::from(may_rehearse && !batch.method.may_rehearse());
@@ -306,27 +228,24 @@ impl Merger {
         batches
     }
 
-    /// The batch for work that shares no key with any: one of strangers, or a `new` one. `None` if the work is to wait.
-    fn find_batch(&mut self, member: &Member, new: &mut Vec<SharedBatch>) -> Option<SharedBatch> {
-        let mut begin = |paces| {
-            let batch = Batch { entry: Entry::Anybody, paces, ..Batch::default() };
-            new.push(Rc::new(RefCell::new(batch)));
-            new.last().cloned()
-        };
-        let Some(groups) = &member.groups else { return begin(false) };
-        let batches = self.strangers.entry(groups.clone()).or_default();
-        if let Some(last) = batches.last().filter(|it| matches!(it.borrow().entry, Entry::Anybody))
-        {
-            if last.borrow().takes_stranger(member) {
-                return Some(last.clone());
-            }
-            batches.pop();
+    /// The batch for work that shares no key with any: one of strangers, or an empty one. `None` if the work is to wait.
+    fn find_batch(&mut self, now: Time, member: &Member) -> Option<SharedBatch> {
+        match &member.groups {
+            Some(groups) => self.strangers.find_batch(now, member, groups),
+            None => Some(Batch::open(None)),
         }
-        if batches.len() >= STRANGER_BATCHES_MAX {
-            return None;
-        }
-        batches.extend(begin(true));
-        batches.last().cloned()
+    }
+
+    /// When [`Self::mark_late`] is due.
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.strangers.deadline()
+    }
+
+    /// Marks the batches of strangers that have become late, and returns whether there are any.
+    pub(crate) fn mark_late(&mut self, now: Time) -> bool {
+        let has_late = self.strangers.mark_late(now);
+        self.has_changed |= has_late;
+        has_late
     }
 }
 
@@ -335,93 +254,5 @@ impl BatchEvents {
         self.has_opened.get()
             || !self.decided.borrow().is_empty()
             || !self.stalled.borrow().is_empty()
-    }
-}
-
-impl Member {
-    fn weight(&self) -> usize {
-        self.work.slots.len() + if self.work.method == Method::Drafted { 0 } else { SCRIPT_WEIGHT }
-    }
-}
-
-impl Batch {
-    /// Whether a member may join that needs none of the batch's keys.
-    fn takes_stranger(&self, member: &Member) -> bool {
-        self.method == Method::Drafted
-            && self.weight + member.weight() <= STRANGERS_WEIGHT_MAX
-            && self.has_room(member)
-    }
-
-    fn has_room(&self, member: &Member) -> bool {
-        let method = self.method.max(member.work.method);
-        let is_open = match self.entry {
-            Entry::Anybody => true,
-            Entry::Unbound => {
-                (member.work.primary.is_none() || self.primary.is_some()) && method == self.method
-            }
-            Entry::Nobody => false,
-        };
-        is_open
-            && !(method.may_rehearse() && (self.has_records || member.work.has_records))
-            && self.members.len() < member.members_max.min(self.members[0].members_max)
-            && self.bytes + member.call.len() <= CALLS_MAX
-            && self.weight + member.weight() <= WEIGHT_MAX
-            && self.primary.zip(member.work.primary).is_none_or(|(own, other)| own == other)
-    }
-
-    fn add(&mut self, member: Member) {
-        self.bytes += member.call.len();
-        self.weight += member.weight();
-        self.primary = self.primary.or(member.work.primary);
-        self.method = self.method.max(member.work.method);
-        self.has_records |= member.work.has_records;
-        self.members.push(member);
-        self.has_grown = true;
-    }
-
-    pub(crate) const fn whose(&self) -> Whose {
-        if self.members.len() == 1 { Whose::One } else { Whose::Several }
-    }
-
-    pub(crate) fn slots(&self) -> impl Iterator<Item = Slot> {
-        self.members.iter().flat_map(|member| member.work.slots.iter().copied())
-    }
-
-    pub(crate) fn needs(&self) -> impl Iterator<Item = Need> {
-        self.members.iter().flat_map(|member| member.needs.iter().copied())
-    }
-
-    /// The batch's call, if members have joined since it was last taken.
-    pub(crate) fn take_call(&mut self) -> Option<(Vec<u8>, Rope)> {
-        std::mem::take(&mut self.has_grown).then(|| self.call())
-    }
-
-    /// The head with the batch's sources, and the batch's call.
-    fn call(&self) -> (Vec<u8>, Rope) {
-        if let [member] = &self.members[..] {
-            return (member.work.sources.head(), member.call.clone());
-        }
-        let (mut sources, mut call) = (Sources::default(), Rope::from(call_of([EACH])));
-        for member in &self.members {
-            sources.extend(&member.work.sources);
-            call.push_length(member.call.len());
-            call.append(&member.call);
-        }
-        (sources.head(), call)
-    }
-
-    /// Divides the outcome of the batch's commit into one for each member.
-    fn outcomes(&self, outcome: Answered) -> Vec<Answered> {
-        let count = self.members.len();
-        let error = match outcome {
-            outcome if count == 1 => return vec![outcome],
-            Ok(bytes) => match elements_of(&bytes).filter(|replies| replies.len() == count) {
-                Some(replies) => return replies.iter().map(|it| Ok(bytes.share(it))).collect(),
-                None => UNANSWERED,
-            },
-            Err(error) if error.code() == Code::Uncertain => UNANSWERED,
-            Err(_) => Refusal::Unshared.into(),
-        };
-        vec![Err(error); count]
     }
 }

@@ -182,7 +182,21 @@ impl PipelineLock {
     /// Until when the core's next lock waits for this one. The next then follows this one's release in the same frames,
     /// and finds its keys free. The limit keeps a slow group from stopping pipelines that do not need it.
     pub(super) fn goes_first_until(&self) -> Option<Time> {
-        (self.phase != Phase::Running).then_some(self.began + GRACE)
+        let has_answer = self.parts.iter().any(|part| part.refused.is_some());
+        (self.phase != Phase::Running).then_some(if has_answer {
+            self.deadline
+        } else {
+            self.began + GRACE
+        })
+    }
+
+    /// How long the commands under a lock that was granted just `now` may take, before others stop waiting for them.
+    pub(super) fn patience(&self, now: Time) -> Micros {
+        Micros(GRACE_FACTOR * now.since(self.began).0).min(self.deadline.since(self.began))
+    }
+
+    pub(super) const fn groups(&self) -> usize {
+        self.parts.len()
     }
 
     /// Cuts a pipeline's `parts` off at its first command whose keys were not granted, and counts the rest as in flight.

@@ -11,6 +11,7 @@
 mod lock;
 mod pipeline;
 mod recurring;
+mod regulars;
 mod sequencer;
 
 pub(super) use sequencer::Sequencer;

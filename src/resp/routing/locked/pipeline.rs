@@ -37,9 +37,9 @@ pub(super) struct Pipeline {
     pub(super) in_flight: usize,
     /// Whether an earlier round has got a command through.
     has_begun: bool,
-    /// The last lock let few commands through, so the next one waits its turn in the groups' queues.
-    pub(super) is_starved: bool,
-    /// Runs of one slot to send without locks, after two refused locks.
+    /// How many locks in a row have let few commands through.
+    refusals: u8,
+    /// Runs of one slot to send without locks, after a lock that has waited its turn was refused too.
     unlocked_runs: usize,
     /// A group does not support aged reads yet. It takes up a cluster version a moment after the gateway hears of it.
     is_early: bool,
@@ -68,6 +68,12 @@ impl Pipeline {
     /// A command of this round as it was admitted, and the nonce and the part of its lock.
     pub(super) fn command(&self, at: usize) -> (Pending, Option<(u64, usize)>) {
         (self.sent[at], self.locked.as_ref().map(|(nonce, parts)| (*nonce, parts[at])))
+    }
+
+    /// Whether the next lock waits its turn in the groups' queues. Such a lock takes three rounds and is seldom shared, so
+    /// a single refusal, which is mostly by chance, is not enough.
+    pub(super) const fn is_starved(&self) -> bool {
+        self.refusals >= 2
     }
 
     /// Chooses how the next round is sent. The queue must have a command, and none may be in flight.
@@ -129,8 +135,8 @@ impl Pipeline {
         let (head, count) = (Kind::Within.of_claim(nonce), parts.len());
         queue.note_tried(asked, asked - count);
         let is_refused = count < asked && count <= SERIAL_MAX;
-        self.unlocked_runs = if is_refused && self.is_starved { SERIAL_MAX + 1 } else { 0 };
-        self.is_starved = is_refused && !self.is_starved;
+        self.unlocked_runs = if is_refused && self.is_starved() { SERIAL_MAX + 1 } else { 0 };
+        self.refusals = if is_refused && !self.is_starved() { self.refusals + 1 } else { 0 };
         self.locked = Some((nonce, parts));
         self.send_first(cx, queue, (&head, count), |it| it.reads() && !is_written(it.slot));
     }

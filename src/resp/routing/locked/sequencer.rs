@@ -8,11 +8,15 @@ use sunstar_txn::locks::ticket_of;
 
 use super::lock::PipelineLock;
 use super::pipeline::{Course, Pipeline, Replies};
+use super::regulars::Regulars;
 use crate::connection::{Connections, Pending, Queue, Sequenced, is_outage};
 use crate::context::Context;
 use crate::plan::{Company, Way};
 use crate::protocol::{Answered, Failure};
 use crate::routing::commit::Coordination;
+
+/// The commands for each group that are worth a lock of their own. The groups then work while the gateway reads further ones.
+const FULL_COMMANDS: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct Sequencer {
@@ -27,6 +31,9 @@ pub(crate) struct Sequencer {
     seen: BTreeMap<GroupId, Index>,
     /// The replies that `advance` has not returned yet.
     replies: Replies,
+    regulars: Regulars,
+    /// How many groups the last lock had.
+    last_groups: usize,
     is_due: bool,
     deadline: Option<Time>,
 }
@@ -36,6 +43,12 @@ impl Sequencer {
         let earlier = self.pipelines.insert(connection, Pipeline::default());
         assert!(earlier.is_none(), "{connection:?} has begun a burst before the last one ended");
         self.ready.push(connection);
+        self.is_due = true;
+    }
+
+    /// A client for which the next lock waits has sent something.
+    pub(crate) fn welcome_back(&mut self, connection: ConnectionId) {
+        self.regulars.forget(connection);
         self.is_due = true;
     }
 
@@ -88,7 +101,13 @@ impl Sequencer {
         {
             self.is_due |= lock.end_command(part);
         }
+        let is_last = pipeline.in_flight == 1;
         self.end_command(connections, sent.connection);
+        if is_last && let Some(state) = connections.get_mut(sent.connection) {
+            let has_ended = !self.pipelines.contains_key(&state.id);
+            let back_by = has_ended.then(|| state.burst.habit.leave(now, sent.began));
+            self.is_due |= self.regulars.end_round(state, back_by);
+        }
         let failure = match outcome {
             Outcome::Applied(_) => None,
             Outcome::Rejected(rejection) => Some(*rejection),
@@ -140,6 +159,7 @@ impl Sequencer {
 
     /// Sends all locks and commands that can go now. Returns the replies that are due.
     pub(crate) fn advance(&mut self, cx: &mut Context, shared: &Coordination) -> Replies {
+        self.regulars.give_up_late(cx);
         let mut locks = std::mem::take(&mut self.locks);
         locks.retain(|&nonce, lock| {
             if lock.advance(cx) {
@@ -156,7 +176,13 @@ impl Sequencer {
         }
         let frees = self.locks.values().filter_map(PipelineLock::goes_first_until);
         let frees = frees.filter(|&at| at > cx.now && !self.waiting.is_empty());
-        self.deadline = self.locks.values().filter_map(PipelineLock::deadline).chain(frees).min();
+        self.deadline = self
+            .locks
+            .values()
+            .filter_map(PipelineLock::deadline)
+            .chain(frees)
+            .chain(self.regulars.deadline())
+            .min();
         self.is_due = false;
         std::mem::take(&mut self.replies)
     }
@@ -184,8 +210,11 @@ impl Sequencer {
             it.ticket.is_some() == is_queued && it.goes_first_until().is_some_and(|at| cx.now < at)
         };
         let is_meant =
-            |connection: ConnectionId| self.pipelines[&connection].is_starved == is_queued;
-        if self.locks.values().any(goes_first) || !self.waiting.iter().any(|it| is_meant(it.0)) {
+            |connection: ConnectionId| self.pipelines[&connection].is_starved() == is_queued;
+        if self.locks.values().any(goes_first)
+            || !self.waiting.iter().any(|it| is_meant(it.0))
+            || !is_queued && self.awaits_regulars(cx)
+        {
             return;
         }
         let nonce = shared.nonce(cx.wall_time());
@@ -197,6 +226,15 @@ impl Sequencer {
         });
         lock.ask(cx);
         self.locks.insert(nonce, lock);
+    }
+
+    /// Whether the next lock waits for the regulars of the last one.
+    fn awaits_regulars(&self, cx: &Context) -> bool {
+        let is_regular =
+            |id| cx.connections.get(id).is_some_and(|it| it.burst.habit.is_closed_loop());
+        !self.regulars.are_all_back()
+            && self.waiting.iter().map(|it| it.1).sum::<usize>() < FULL_COMMANDS * self.last_groups
+            && self.waiting.iter().all(|it| is_regular(it.0))
     }
 
     /// Sends the commands under a granted lock. All groups get them in the same order, one pipeline after another.
@@ -221,6 +259,13 @@ impl Sequencer {
                 self.ready.extend(parts.is_empty().then_some(connection));
                 pipeline.send_locked((cx, queue), (nonce, parts), count, is_written);
             });
+            if lock.ticket.is_none()
+                && self.pipelines[&connection].in_flight > 0
+                && let Some(state) = cx.connections.get_mut(connection)
+            {
+                self.regulars.begin_round(state, cx.now + lock.patience(cx.now));
+                self.last_groups = lock.groups();
+            }
         }
     }
 
