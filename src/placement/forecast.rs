@@ -6,12 +6,12 @@
 //! ```text
 //!                       min(cores, CPUs, 1 / hottest slot's share)                how much more work the node could do
 //! throughput = ────────────────────────────────────────────────────────────────
-//!               1.25 × local share + groups × (pipelined + 2 × multi-slot share)   how much more work each command would be
+//!               the sum over the kinds of commands of their share × their cost     how much more work each command would be
 //! ```
 //!
-//! A command on one slot costs more because batches get smaller. One that uses several slots was measured to cost about as
-//! many times more as there are groups, and one that is pipelined between slots half of that. Each counts twice, because
-//! such commands are also the heavier ones and the cluster does not undo a wrong step.
+//! A command on one slot costs 1.25 times as much, because batches get smaller. One that is pipelined between slots was measured
+//! to cost about 2.5 + 0.2 × groups, and one that uses several 4 + 0.6 × groups: three nodes of four cores, 50 clients, and 4 and 12
+//! groups beside one. Both count twice, because such commands are also the heavier ones and the cluster does not undo a wrong step.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -27,15 +27,21 @@ const FULL_PERCENT: u32 = 80;
 /// A smaller gain is within the model's error.
 const WORTHWHILE_PERCENT: u32 = 130;
 
-/// What a command costs once the slots are spread: on one slot, and for each group if it is pipelined between slots or uses several.
-const LOCAL_COST_PERCENT: u64 = 125;
-const PIPELINED_COST_PERCENT: u64 = 100;
-const MULTI_SLOT_COST_PERCENT: u64 = 200;
+/// What a command costs once the slots are spread: if it uses one slot, is pipelined between slots, or uses several.
+const LOCAL: Cost = Cost { percent: 125, percent_per_group: 0 };
+const PIPELINED: Cost = Cost { percent: 500, percent_per_group: 40 };
+const MULTI_SLOT: Cost = Cost { percent: 800, percent_per_group: 120 };
 
 /// Data is being loaded if so many of the commands add a key, or `LOADED_BYTES`. That ends by itself, and says nothing
 /// of the work that follows.
 const LOADING_PERCENT: u32 = 90;
 const LOADED_BYTES: u64 = 1 << 10;
+
+/// The CPU time of a command on spread slots, relative to that on gathered ones.
+struct Cost {
+    percent: u64,
+    percent_per_group: u64,
+}
 
 /// What a node has measured of late. Times are microseconds per second, and counts are per second.
 ///
@@ -127,9 +133,11 @@ impl Forecast {
         let capacity = cores_percent.min(cpus_percent).min(percent(100, hot_slot_percent.into()));
         let (crossing, groups) = (u64::from(crossing_percent), map.staying().count() as u64);
         let several = u64::from(share(multi_slot, commands));
-        let per_group =
-            PIPELINED_COST_PERCENT * (crossing - several) + MULTI_SLOT_COST_PERCENT * several;
-        let cost = (LOCAL_COST_PERCENT * (100 - crossing) + groups * per_group) / 100;
+        let kinds =
+            [(LOCAL, 100 - crossing), (PIPELINED, crossing - several), (MULTI_SLOT, several)];
+        let costs =
+            kinds.map(|(cost, share)| share * (cost.percent + groups * cost.percent_per_group));
+        let cost = costs.iter().sum::<u64>() / 100;
         Some(Self {
             node,
             busy_percent,
@@ -251,6 +259,7 @@ pub(crate) mod tests {
     #[test]
     fn a_pipelined_command_costs_less_than_one_on_several_slots() {
         assert!(pays(8, |it| it.pipelined = 400), "the three gateways have 12 % together");
+        assert!(pays(8, |it| it.pipelined = 700), "pipelines share their locks");
         assert!(!pays(8, |it| it.cores[1].multi_slot = 1_200));
     }
 
