@@ -40,7 +40,7 @@ impl<'a> Acknowledged<'a> {
             value.extend_from_slice(&id.to_bytes());
             value.extend_from_slice(&owner.key());
         }
-        value[size_of::<u64>()..].as_chunks_mut::<{ size_of::<Listed>() }>().0.sort_unstable();
+        sort(value[size_of::<u64>()..].as_chunks_mut().0);
         value
     }
 
@@ -64,5 +64,17 @@ impl<'a> Acknowledged<'a> {
 
     pub(super) fn count_of(self, owner: ConsumerId) -> u64 {
         self.listed.iter().filter(|it| it.ends_with(&owner.key())).count() as u64
+    }
+}
+
+/// Sorts by insertion, because only the few new IDs are out of place.
+fn sort(listed: &mut [Listed]) {
+    for at in 1..listed.len() {
+        let next = listed[at];
+        if StreamId::from_bytes(&next) <= StreamId::from_bytes(&listed[at - 1]) {
+            let place = listed[..at].partition_point(|it| *it <= next);
+            listed.copy_within(place..at, place + 1);
+            listed[place] = next;
+        }
     }
 }

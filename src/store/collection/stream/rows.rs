@@ -140,10 +140,10 @@ impl<const K: usize, const N: usize> Table<K, N> {
         if let Some(last) = left.last() {
             let bound = std::array::from_fn(|at| last[at]);
             self.store(stream, bound, &block_of(left));
-            self.summarise(stream, bound, &mut left.iter().copied());
+            self.summarise(stream, bound, left.iter().copied());
         }
         self.store(stream, block.bound, &block_of(right));
-        self.summarise(stream, block.bound, &mut right.iter().copied());
+        self.summarise(stream, block.bound, right.iter().copied());
     }
 }
 
@@ -178,7 +178,7 @@ impl<const K: usize, const N: usize> Cursor<K, N> {
         if let Some(block) = self.block.take().filter(|it| it.is_changed) {
             self.table.store(stream, block.bound, &block.bytes);
             if block.has_aged {
-                self.table.summarise(stream, block.bound, &mut rows_in(&block.bytes));
+                self.table.summarise(stream, block.bound, rows_in(&block.bytes));
             }
         }
     }
@@ -190,7 +190,7 @@ impl<const K: usize, const N: usize> Block<K, N> {
         let mut rest = &self.bytes[at..];
         let found = loop {
             let Some(row) = take_row(&mut rest) else { break None };
-            match decoded::<K>(row, &self.base).cmp(&key) {
+            match compare_key(row, &self.base, &key) {
                 Ordering::Less => at = end - rest.len(),
                 Ordering::Equal => break Some(row),
                 Ordering::Greater => break None,
@@ -271,11 +271,31 @@ fn take_row<'a>(rows: &mut &'a [u8]) -> Option<&'a [u8]> {
     rows.split_off(..usize::from(length))
 }
 
-/// The first `M` numbers of a row.
+/// Compares a row's key with `key`, and decodes only the columns that it takes to decide.
 #[inline]
-fn decoded<const M: usize>(mut row: &[u8], base: &[u64]) -> [u64; M] {
-    std::array::from_fn(|column| {
-        let zigzag = take_number(&mut row);
-        base[column].wrapping_add(zigzag >> 1 ^ (zigzag & 1).wrapping_neg())
-    })
+fn compare_key<const K: usize>(mut row: &[u8], base: &[u64], key: &[u64; K]) -> Ordering {
+    for (&base, wanted) in base.iter().zip(key) {
+        let number = take_column(&mut row, base);
+        if number != *wanted {
+            return number.cmp(wanted);
+        }
+    }
+    Ordering::Equal
+}
+
+/// The numbers of a row.
+#[inline]
+fn decoded<const N: usize>(mut row: &[u8], base: &[u64; N]) -> [u64; N] {
+    let mut numbers = *base;
+    for number in &mut numbers {
+        *number = take_column(&mut row, *number);
+    }
+    numbers
+}
+
+#[inline(always)]
+#[expect(clippy::inline_always, reason = "a call would keep the row's position in memory")]
+fn take_column(row: &mut &[u8], base: u64) -> u64 {
+    let zigzag = take_number(row);
+    base.wrapping_add(zigzag >> 1 ^ (zigzag & 1).wrapping_neg())
 }

@@ -75,13 +75,13 @@ impl<const K: usize, const N: usize> Table<K, N> {
         self,
         stream: &mut Collection<'_>,
         bound: [u64; K],
-        rows: &mut dyn Iterator<Item = [u64; N]>,
+        rows: impl Iterator<Item = [u64; N]>,
     ) {
         let Some(ages) = self.ages.filter(|_| bound != [OPEN; K]) else { return };
         let (key @ [first, second, third], mut cursor) =
             (padded(bound), Summary::aged(ages.section).cursor());
-        let oldest = rows.map(|row| self.age(&row)).min();
-        let row = oldest.map(|[time_ms, serial]| [first, second, third, time_ms, serial]);
+        let oldest = rows.map(|row| <(u64, u64)>::from((ages.of_row)(&row))).min();
+        let row = oldest.map(|(time_ms, serial)| [first, second, third, time_ms, serial]);
         if cursor.seek(stream, key) != row {
             cursor.set(stream, row);
         }
