@@ -30,7 +30,8 @@ pub use self::parts::{Form, Progress};
 pub(crate) use self::parts::{PART_MAX, hash_of_string, hash_under, part_of_string};
 pub(crate) use self::rdb_parts::{Parts, write_parts};
 pub use self::stream::{
-    Consumer, ConsumerId, Counters, Delivery, EntryFields, Group, Header, StreamEntry, Update,
+    Consumer, ConsumerId, Counters, Delivery, EntryFields, EntryFinder, Group, Header, StreamEntry,
+    Update,
 };
 pub use self::timed::Field;
 pub(crate) use self::trail::Copied;

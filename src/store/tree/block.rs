@@ -16,10 +16,10 @@ use std::iter;
 use std::ops::Range;
 use std::rc::Rc;
 
-use super::item::{Item, Key};
+use super::item::{Item, Key, compare_names};
 use crate::allocation::allocated;
 
-/// What an allocation holds besides the block: the two counts of its [`Rc`], and the word that the allocator adds to
+/// What an allocation holds besides the block: the two counts of its [`Rc`], and the word that an allocator may add to
 /// align them. Without room for that word, a block would take the next larger size.
 const ALLOCATION_BYTES: usize = 24;
 const HEADER_BYTES: usize = 12;
@@ -34,6 +34,9 @@ const ITEMS_MAX: usize = 255;
 /// An insertion moves the items behind it. So only appends enlarge a block beyond both of these limits.
 const MOVED_BYTES_MAX: usize = (1 << 10) - ALLOCATION_BYTES;
 const MOVED_ITEMS_MAX: usize = 32;
+
+/// A search by name among this many items reads at most four of them.
+const FEW_ITEMS: usize = 15;
 
 /// The largest item that a block can hold.
 pub(super) const ITEM_BYTES_MAX: usize = BYTES_MAX - size_for(1, 0, 0);
@@ -119,14 +122,19 @@ impl Block {
 
     /// Where the key is, or else where it belongs.
     pub(super) fn search(&self, (order, name): Key<'_>) -> Result<usize, usize> {
-        let Range { mut start, mut end } = self.positions_of(order);
-        // A stream appends many entries of one order.
-        if end - start > 2 && self.name_and_value(end - 1).0 < name {
-            return Err(end);
+        let header @ Header { len, .. } = self.header();
+        // Lists and streams grow at their ends, and a stream appends many entries of one order.
+        let by_name = || compare_names(self.name_and_value(len - 1).0, name);
+        match header.order(&self.0, len - 1).cmp(&order).then_with(by_name) {
+            Ordering::Less => return Err(len),
+            Ordering::Equal => return Ok(len - 1),
+            Ordering::Greater if len == 1 => return Err(0),
+            Ordering::Greater => {}
         }
+        let Range { mut start, mut end } = self.positions_of(order, len - 1);
         while start < end {
             let middle = start + (end - start) / 2;
-            match self.name_and_value(middle).0.cmp(name) {
+            match compare_names(self.name_and_value(middle).0, name) {
                 Ordering::Less => start = middle + 1,
                 Ordering::Equal => return Ok(middle),
                 Ordering::Greater => end = middle,
@@ -148,12 +156,11 @@ impl Block {
         (1..len).find(is_gap).or(run).unwrap_or(len / 2)
     }
 
-    /// The positions of the items that have this order.
+    /// The positions of the items that have this order, among the first `len`.
     #[inline]
-    fn positions_of(&self, order: u64) -> Range<usize> {
-        let header @ Header { len, .. } = self.header();
+    fn positions_of(&self, order: u64, len: usize) -> Range<usize> {
+        let header = self.header();
         let order_at = |at| header.order(&self.0, at);
-        // Lists and streams grow at their ends.
         let (first, last) = (order_at(0), order_at(len - 1));
         if order > last {
             return len..len;
@@ -161,7 +168,10 @@ impl Block {
         if order < first {
             return 0..0;
         }
-        self.fetch();
+        // A search that reads few items would not use most of the block.
+        if order > first || len > FEW_ITEMS && order_at(1) == order {
+            self.fetch();
+        }
         let start = if order == first { 0 } else { partition(0..len, |at| order_at(at) < order) };
         if order == last {
             start..len

@@ -3,11 +3,12 @@
 //! A search reads only the orders of a branch's bounds, and a rank only its counts. So each lie side by side, in four
 //! cache lines.
 
+use std::cell::Cell;
 use std::hint::black_box;
 use std::rc::Rc;
 
 use super::block::Block;
-use super::item::{Item, Key};
+use super::item::{Item, Key, compare_names};
 use super::leaf::Leaf;
 use super::short_bytes::ShortBytes;
 
@@ -32,6 +33,8 @@ pub(super) struct Branch {
     counts: [usize; FANOUT],
     /// The name of each child's bound, and its node.
     children: Vec<(Name, Node)>,
+    /// The child that the last search by name has found. The next one looks there first, so any value is correct.
+    recent: Cell<usize>,
 }
 
 /// A node on its way into a branch or out of it.
@@ -146,8 +149,26 @@ impl Branch {
     /// The child for a key whose order is that of the bounds behind child `at`.
     #[inline(never)]
     fn child_by_name(&self, at: usize, (order, name): Key<'_>) -> usize {
-        let last = self.last_child(|bound| bound <= order).min(self.len() - 1);
-        at + self.children[at + 1..=last].partition_point(|(bound, _)| **bound <= *name)
+        let (mut first, mut last) = (at, self.len() - 1);
+        if self.orders[last] > order {
+            last = self.last_child(|bound| bound <= order).min(last);
+        }
+        // A write follows the read of its item, so the bounds of the recent child are compared first.
+        let recent = self.recent.get();
+        while first < last {
+            let probe = if (first..=last).contains(&recent) {
+                recent.max(first + 1)
+            } else {
+                first.midpoint(last) + 1
+            };
+            if compare_names(&self.children[probe].0, name).is_le() {
+                first = probe;
+            } else {
+                last = probe - 1;
+            }
+        }
+        self.recent.set(first);
+        first
     }
 
     /// The child with the item of `rank` among `count`, and its rank there. Counts from the nearer end.
@@ -186,6 +207,7 @@ impl Branch {
             orders: [u64::MAX; FANOUT],
             counts: [0; FANOUT],
             children: Vec::with_capacity(children.len()),
+            recent: Cell::new(0),
         };
         children.for_each(|child| branch.insert(branch.len(), child));
         branch

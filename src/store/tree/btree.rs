@@ -49,6 +49,10 @@ pub(crate) struct Items<'a> {
     current: Option<(&'a Leaf, Range<usize>)>,
 }
 
+/// The leaf and the position behind the item that [`Tree::get_near`] has found last.
+#[derive(Default)]
+pub(crate) struct Finger<'a>(Option<(&'a Leaf, usize)>);
+
 impl Tree {
     /// The bytes of its only leaf, for [`fetch`](crate::slots::fetch).
     #[inline]
@@ -70,11 +74,51 @@ impl Tree {
 
     /// How many items are below `key`.
     pub(crate) fn rank(&self, key: Key<'_>) -> usize {
-        let Some(mut node) = self.root.as_ref() else { return 0 };
-        let mut rank = 0;
+        self.locate(key).map_or(0, |(_, start, at)| start + at)
+    }
+
+    /// The items from `key` on.
+    pub(crate) fn items_from(&self, key: Key<'_>) -> Items<'_> {
+        let Some((leaf, start, at)) = self.locate(key) else { return self.items(0..0) };
+        let current = Some((leaf, start..start + leaf.len()));
+        Items { tree: self, ranks: start + at..self.len, current }
+    }
+
+    /// The lowest item.
+    #[inline]
+    pub(crate) fn first(&self) -> Option<Item<'_>> {
+        let mut node = self.root.as_ref()?;
         loop {
             match node {
-                Node::Leaf(leaf) => return rank + leaf.search(key).unwrap_or_else(|at| at),
+                Node::Leaf(leaf) => return Some(leaf.item(0)),
+                Node::Branch(branch) => node = branch.node(0),
+            }
+        }
+    }
+
+    /// Finds an item, without a search if it follows the one that `finger` has found last in this tree.
+    pub(crate) fn get_near<'a>(
+        &'a self,
+        finger: &mut Finger<'a>,
+        key: Key<'_>,
+    ) -> Option<Item<'a>> {
+        let (leaf, at) = match finger.0 {
+            Some((leaf, at)) if at < leaf.len() && leaf.item(at).key() == key => (leaf, at),
+            _ => self.leaf_for(key).and_then(|leaf| Some((leaf, leaf.search(key).ok()?)))?,
+        };
+        finger.0 = Some((leaf, at + 1));
+        Some(leaf.item(at))
+    }
+
+    /// The leaf where `key` is or belongs, the rank of that leaf's first item, and the key's position in the leaf.
+    #[inline]
+    fn locate(&self, key: Key<'_>) -> Option<(&Leaf, usize, usize)> {
+        let (mut node, mut rank) = (self.root.as_ref()?, 0);
+        loop {
+            match node {
+                Node::Leaf(leaf) => {
+                    return Some((leaf, rank, leaf.search(key).unwrap_or_else(|at| at)));
+                }
                 Node::Branch(branch) => {
                     let at = branch.child_for(key);
                     rank += branch.count_before(at);

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use super::block::ITEM_BYTES_MAX;
 use super::branch::{Branch, Node};
-use super::{Item, Leaf, Tree};
+use super::item::compare_names;
+use super::{Finger, Item, Leaf, Tree};
 use crate::allocation::allocated;
 
 type Model = BTreeMap<(u64, Vec<u8>), Vec<u8>>;
@@ -53,7 +54,15 @@ fn check(tree: &Tree, model: &Model) -> usize {
     assert_eq!(tree.len(), model.len());
     assert!(tree.items(0..usize::MAX).eq(items()));
     assert!(tree.items(0..usize::MAX).rev().eq(items().rev()));
+    assert_eq!(tree.first(), items().next());
+    let mut finger = Finger::default();
     for (rank, item) in items().enumerate() {
+        if rank % 5 > 0 {
+            assert_eq!(tree.get_near(&mut finger, item.key()), Some(item));
+        } else {
+            let above = (item.order, &[item.name, &[0]].concat()[..]);
+            assert!(tree.items_from(above).take(2).eq(tree.items(rank + 1..rank + 3)));
+        }
         assert_eq!((tree.get(item.key()), tree.rank(item.key())), (Some(item), rank));
     }
     tree.root.as_ref().map_or(0, |root| checked_depth(root, tree.len()))
@@ -217,6 +226,21 @@ fn a_full_block_whose_orders_fill_their_width_is_split_at_any_place() {
                 put(&mut tree, &mut model, (order, vec![]), vec![2; ITEM_BYTES_MAX + 1]);
                 check(&tree, &model);
             }
+        }
+    }
+}
+
+#[test]
+fn names_compare_as_slices_wherever_they_differ() {
+    let one = [5; 70];
+    for at in 0..one.len() {
+        let mut other = one;
+        other[at..].fill(0);
+        other[at] = 200;
+        for (len, other_len) in (0..70).flat_map(|len| [(len, len), (len, 70), (70, len)]) {
+            let (one, other) = (&one[..len], &other[..other_len]);
+            assert_eq!(compare_names(one, other), one.cmp(other));
+            assert_eq!(compare_names(other, one), other.cmp(one));
         }
     }
 }

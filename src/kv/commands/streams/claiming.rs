@@ -60,12 +60,13 @@ pub(super) fn claim_idle(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
     let (stream, date) = (space.collection(args[1], Stream)?, space.date());
     let group = lookup::group(&stream, args)?;
     let (mut idle, mut gone, mut next) = (Vec::new(), Vec::new(), StreamId::ZERO);
+    let mut entries = stream.finder();
     for (attempts, (id, delivery)) in group.pending_from(&stream, first).enumerate() {
         work::check(idle.len() + gone.len())?;
         if attempts == count * ATTEMPTS || idle.len() + gone.len() == count {
             next = id;
             break;
-        } else if !stream.has_entry(id) {
+        } else if !entries.has(id) {
             gone.push(id);
         } else if is_idle(delivery, claim.idle_ms, date) {
             idle.push(id);
@@ -163,7 +164,8 @@ impl Claim {
             return write_ids(&taken, reply);
         }
         reply.array(taken.len());
-        taken.iter().try_for_each(|&id| replies::entry_of(stream, id, reply))
+        let mut entries = stream.finder();
+        taken.iter().try_for_each(|&id| replies::entry_of(&mut entries, id, reply))
     }
 }
 

@@ -171,11 +171,12 @@ impl<'a> Reader<'a> {
         else {
             return Ok(());
         };
+        let mut entries = stream.finder();
         let mut owned = share.group.owned_from(stream, consumer.id, first);
         while self.takes_more(share)
             && let Some(id) = owned.next()
         {
-            let fields = stream.entry(id);
+            let fields = entries.fields(id);
             share.write((id, fields), None)?;
             share.again.extend(fields.map(|_| id));
         }
@@ -184,6 +185,7 @@ impl<'a> Reader<'a> {
 
     fn choose_idle(&self, stream: &Collection<'_>, share: &mut Share<'_>) -> Outcome {
         let Some(idle_min) = self.query.idle_ms else { return Ok(()) };
+        let mut entries = stream.finder();
         let mut oldest = share.group.oldest(stream);
         while self.takes_more(share)
             && let Some((id, time_ms)) = oldest.next()
@@ -194,7 +196,7 @@ impl<'a> Reader<'a> {
                 share.idle_in_ms = Some(idle_min - idle_ms);
                 break;
             }
-            if let Some(fields) = stream.entry(id) {
+            if let Some(fields) = entries.fields(id) {
                 let count = share.group.delivery(stream, id).map_or(0, |it| it.count);
                 share.write((id, Some(fields)), Some([idle_ms, count]))?;
                 share.again.push(id);

@@ -1,7 +1,7 @@
 //! IDs and entries in replies.
 
 use sunstar_rdb::StreamId;
-use sunstar_store::collection::{Collection, EntryFields, StreamEntry};
+use sunstar_store::collection::{EntryFields, EntryFinder, StreamEntry};
 
 use crate::calls::Outcome;
 use crate::calls::reply::Reply;
@@ -17,10 +17,14 @@ pub(super) fn entry(entry: StreamEntry<'_>, reply: &mut Reply) -> Outcome {
 }
 
 /// The entry of a pending ID, which may have been deleted.
-pub(super) fn entry_of(stream: &Collection<'_>, pending: StreamId, reply: &mut Reply) -> Outcome {
+pub(super) fn entry_of(
+    entries: &mut EntryFinder<'_>,
+    pending: StreamId,
+    reply: &mut Reply,
+) -> Outcome {
     reply.array(2);
     id(pending, reply);
-    fields(stream.entry(pending), reply)
+    fields(entries.fields(pending), reply)
 }
 
 pub(super) fn fields(fields: Option<EntryFields<'_>>, reply: &mut Reply) -> Outcome {

@@ -18,7 +18,7 @@ use super::records::{self, PAGES};
 use crate::collection::element::{Element, Kind};
 use crate::collection::large;
 use crate::collection::value::{Collection, Storage, charged};
-use crate::tree::{Item, Tree};
+use crate::tree::{Finger, Item, Tree};
 
 const ID_BYTES: usize = 16;
 
@@ -26,7 +26,7 @@ const ID_BYTES: usize = 16;
 const SHORT_HEADER: usize = 2 * ID_BYTES;
 const LONG_HEADER: usize = SHORT_HEADER + 8;
 
-/// Fewer entries are removed one by one, which copies no nodes.
+/// Fewer entries are copied for undoing, rather than their nodes kept.
 const CUT_MIN: usize = 256;
 
 /// What a stream knows of entries that may be gone.
@@ -49,10 +49,40 @@ pub struct StreamEntry<'a> {
     pub fields: EntryFields<'a>,
 }
 
+/// Looks up a stream's entries by their IDs. Consecutive entries share one search, and one page of names.
+pub struct EntryFinder<'a> {
+    stream: &'a Collection<'a>,
+    finger: Finger<'a>,
+    names: Names<'a>,
+}
+
+impl<'a> EntryFinder<'a> {
+    /// The fields of the entry with this ID.
+    pub fn fields(&mut self, id: StreamId) -> Option<EntryFields<'a>> {
+        self.find(id).map(|item| read(&mut self.names, item).fields)
+    }
+
+    /// Whether the stream has an entry with this ID.
+    pub fn has(&mut self, id: StreamId) -> bool {
+        self.find(id).is_some()
+    }
+
+    fn find(&mut self, id: StreamId) -> Option<Item<'a>> {
+        let whole = id.to_bytes();
+        self.stream.charge_lookup(&whole);
+        let tree = self.stream.tree().filter(|_| id.0 > 0)?;
+        let packed = ShortKey::of(id).and_then(|it| tree.get_near(&mut self.finger, it.key()));
+        packed.or_else(|| tree.get_near(&mut self.finger, large::key_of(Kind::Stream, &whole)))
+    }
+}
+
 impl Collection<'_> {
     /// A stream's header; zeros if it has none yet.
     pub fn header(&self) -> Header {
-        self.get(&StreamId::ZERO.to_bytes()).map_or_else(Header::default, |bytes| Header {
+        let name = StreamId::ZERO.to_bytes();
+        let first = self.tree().and_then(Tree::first).filter(|it| it.name == name);
+        let value = first.map(|it| it.value).inspect(|_| self.charge_lookup(&name));
+        value.or_else(|| self.get(&name)).map_or_else(Header::default, |bytes| Header {
             last: StreamId::from_bytes(bytes),
             deleted: StreamId::from_bytes(&bytes[ID_BYTES..]),
             removed: bytes[SHORT_HEADER..].try_into().map_or(0, u64::from_le_bytes),
@@ -70,12 +100,17 @@ impl Collection<'_> {
 
     /// The fields of the entry with this ID.
     pub fn entry(&self, id: StreamId) -> Option<EntryFields<'_>> {
-        self.find_entry(id).map(|item| read(&mut Names::of(self), item).fields)
+        self.finder().fields(id)
+    }
+
+    /// A finder for several entries.
+    pub fn finder(&self) -> EntryFinder<'_> {
+        EntryFinder { stream: self, finger: Finger::default(), names: Names::of(self) }
     }
 
     /// Whether there is such an entry.
     pub fn has_entry(&self, id: StreamId) -> bool {
-        self.find_entry(id).is_some()
+        self.finder().has(id)
     }
 
     /// The entry of a rank that has one.
@@ -224,13 +259,6 @@ impl Collection<'_> {
 
     fn item(&self, short: &ShortKey) -> Option<Item<'_>> {
         self.tree()?.get(short.key())
-    }
-
-    fn find_entry(&self, id: StreamId) -> Option<Item<'_>> {
-        let whole = id.to_bytes();
-        self.charge_lookup(&whole);
-        let plain = || self.tree()?.get(large::key_of(Kind::Stream, &whole));
-        ShortKey::of(id).and_then(|it| self.item(&it)).or_else(plain).filter(|_| id.0 > 0)
     }
 
     fn items_in(&self, ranks: Range<usize>, reverse: bool) -> impl Iterator<Item = Item<'_>> {

@@ -22,7 +22,7 @@ mod records;
 mod rows;
 mod summaries;
 
-pub use self::entries::{Header, StreamEntry};
+pub use self::entries::{EntryFinder, Header, StreamEntry};
 pub(super) use self::entries::{is_entry, is_of_groups, is_of_version_6, is_valid};
 pub use self::fields::EntryFields;
 pub use self::group::{Consumer, ConsumerId, Group};

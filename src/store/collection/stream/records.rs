@@ -9,7 +9,7 @@ use sunstar_rdb::StreamId;
 
 use crate::collection::element::{Element, Kind};
 use crate::collection::large;
-use crate::collection::value::Collection;
+use crate::collection::value::{Collection, charged};
 
 /// The highest ID, behind which records sort; the group's number; the topic.
 const GROUP_AT: usize = 16;
@@ -114,7 +114,13 @@ impl Section {
         stream: &'a Collection<'a>,
         key: &[u8],
     ) -> impl Iterator<Item = Element<'a>> + use<'a> {
-        let later = stream.range(self.rank(stream, key)..stream.len());
+        let mut items = self.with_name(key, |name| {
+            // Released entries replay by the charges for finding the rank, and then the element of that rank.
+            stream.charge_lookup(name);
+            stream.charge_lookup(&[]);
+            stream.tree().map(|tree| tree.items_from((u64::MAX, name)))
+        });
+        let later = std::iter::from_fn(move || Some(charged(items.as_mut()?.next()?.into())));
         later.map_while(move |it| Some(Element { name: it.name.strip_prefix(&self.0)?, ..it }))
     }
 
@@ -156,8 +162,24 @@ pub(super) fn push_number(out: &mut Vec<u8>, mut number: u64) {
 }
 
 /// 0 if the bytes have ended.
-#[inline]
+#[inline(always)]
+#[expect(
+    clippy::inline_always,
+    reason = "most numbers have a byte or two, and a block has hundreds"
+)]
 pub(super) fn take_number(bytes: &mut &[u8]) -> u64 {
+    let number;
+    (number, *bytes) = match **bytes {
+        [low @ ..0x80, ref rest @ ..] => (low.into(), rest),
+        [low, high @ ..0x80, ref rest @ ..] => (u64::from(low & 0x7F) | u64::from(high) << 7, rest),
+        _ => split_long_number(bytes),
+    };
+    number
+}
+
+/// The number of any length that `bytes` begin with, and the bytes behind it.
+#[inline]
+fn split_long_number(mut bytes: &[u8]) -> (u64, &[u8]) {
     let (mut number, mut shift) = (0, 0);
     while shift < u64::BITS
         && let Some(&byte) = bytes.split_off_first()
@@ -168,7 +190,7 @@ pub(super) fn take_number(bytes: &mut &[u8]) -> u64 {
         }
         shift += 7;
     }
-    number
+    (number, bytes)
 }
 
 pub(super) fn numbers_in<const N: usize>(mut bytes: &[u8]) -> [u64; N] {
