@@ -37,6 +37,9 @@ const CHANGE_WORK: u64 = 120;
 const HASH_WORK: u64 = 4;
 const CUT_WORK: u64 = 1_000;
 
+/// How many short elements leave their tree by one cut. Fewer do not pay for rebuilding a leaf, and a cut cannot pause.
+const CUT_ITEMS: Range<usize> = 16..256;
+
 /// Bytes that trimming copies, unless they are a small part of the collection.
 const COPY_BYTES_MAX: usize = 8 << 20;
 
@@ -142,8 +145,8 @@ impl Large {
     }
 
     /// Its changes are added to `trail` from now on.
-    pub(crate) fn begin_trail(&mut self, trail: Trail) {
-        self.trailing.0 = Some(Box::new(trail));
+    pub(crate) fn begin_trail(&mut self, trail: Box<Trail>) {
+        self.trailing.0 = Some(trail);
     }
 
     /// The trail, if one was begun. Further changes leave none.
@@ -298,6 +301,27 @@ impl Large {
         if let Some(trail) = &mut self.trailing.0 {
             trail.cut(old, costs);
         }
+    }
+
+    /// Removes ranks that exist. Each element is charged and recorded as if it went alone, from the last one down.
+    pub(super) fn remove_range(&mut self, ranks: Range<usize>) {
+        // A cut joins no sparse leaves, so it suits only the front of a stream, behind the header.
+        let is_cut = self.kind == Kind::Stream
+            && ranks.start == 1
+            && CUT_ITEMS.contains(&ranks.len())
+            && self.items.items(ranks.clone()).map(|it| it.size()).sum::<usize>()
+                <= meter::STEP_BYTES;
+        if !is_cut {
+            return ranks.rev().for_each(|rank| self.remove_at(rank));
+        }
+        for item in self.items.items(ranks.clone()).rev() {
+            if let Some(trail) = &mut self.trailing.0 {
+                trail.dropped(item);
+            }
+            forget((self.kind, item), &mut self.totals, &mut self.index);
+            self.charge_change(item.size());
+        }
+        self.items.cut(ranks);
     }
 
     pub(super) fn remove_at(&mut self, mut rank: usize) {

@@ -25,6 +25,9 @@ const SEARCHED_FROM: u64 = 1 << 20;
 /// A copy of an item up to this size takes no more memory than remembering its key.
 const SMALL_ITEM_BYTES: usize = 128;
 
+/// The most steps for which a spare trail keeps storage.
+const KEPT_STEPS_MAX: usize = 16;
+
 /// The steps of one command in a collection of the type `C`.
 pub(crate) struct Trail<C> {
     /// Most commands take one step, which needs no allocation then.
@@ -66,8 +69,27 @@ impl Copied {
 
 impl<C> Trail<C> {
     /// An empty trail for a call whose journal counts for `earlier_bytes`, and has `copied` these items of the collection.
-    pub(crate) const fn after(earlier_bytes: u64, copied: Copied, rules: Rules) -> Self {
-        Self { first: None, further: Vec::new(), bytes: 0, earlier_bytes, copied, rules }
+    /// It uses the storage of a `spare` trail, whose steps are [forgotten](Self::forget).
+    pub(crate) fn after(
+        earlier_bytes: u64,
+        copied: Copied,
+        rules: Rules,
+        spare: Option<Box<Self>>,
+    ) -> Box<Self> {
+        let Some(mut trail) = spare else {
+            return Box::new(Self {
+                first: None,
+                further: Vec::new(),
+                bytes: 0,
+                earlier_bytes,
+                copied,
+                rules,
+            });
+        };
+        assert!(trail.first.is_none(), "a spare trail has steps");
+        (trail.bytes, trail.earlier_bytes, trail.copied, trail.rules) =
+            (0, earlier_bytes, copied, rules);
+        trail
     }
 
     pub(crate) const fn bytes(&self) -> u64 {
@@ -125,9 +147,12 @@ impl<C> Trail<C> {
         self.first.into_iter().chain(self.further).rev()
     }
 
-    /// Frees it in slices.
-    pub(crate) fn forget(self) {
-        self.first.into_iter().chain(self.further).for_each(|_| meter::pace(8));
+    /// Frees the steps in slices, and keeps the storage for a few.
+    pub(crate) fn forget(&mut self) {
+        self.first = None;
+        meter::pace(8);
+        self.further.drain(..).for_each(|_| meter::pace(8));
+        self.further.shrink_to(KEPT_STEPS_MAX);
     }
 
     #[inline]

@@ -343,7 +343,7 @@ impl Collection<'_> {
             Storage::Large(large) if large.is_better_to_keep(&[0..ranks.start, ranks.end..len]) => {
                 large.to_mut().keep([0..ranks.start, ranks.end..len]);
             }
-            Storage::Large(large) => ranks.rev().for_each(|rank| large.to_mut().remove_at(rank)),
+            Storage::Large(large) => large.to_mut().remove_range(ranks),
         }
     }
 

@@ -40,6 +40,8 @@ pub(super) struct Journal {
     pub(super) covered: Set<(Slot, usize)>,
     /// The items that need no further copy, for each large collection that is not covered, by slot and position.
     copied: Map<(Slot, usize), Copied>,
+    /// An emptied trail of an earlier call, which saves the next edit its allocations.
+    pub(super) spare_trail: Option<Box<Trail>>,
     /// The memory that the records hold, by content alone.
     pub(super) bytes: u64,
     /// Those of the current call, which say how memory is counted.
@@ -109,9 +111,9 @@ impl Journal {
 
     /// An empty trail for an edit of the large collection at this place.
     #[inline]
-    pub(super) fn begin_trail(&mut self, place: (Slot, usize)) -> Trail {
+    pub(super) fn begin_trail(&mut self, place: (Slot, usize)) -> Box<Trail> {
         let copied = if self.copied.is_empty() { None } else { self.copied.remove(&place) };
-        Trail::after(self.bytes, copied.unwrap_or_default(), self.rules)
+        Trail::after(self.bytes, copied.unwrap_or_default(), self.rules, self.spare_trail.take())
     }
 
     /// Keeps what `trail` has copied for the next edit at this place.

@@ -73,7 +73,10 @@ impl SlotTables {
             meter::pace(10);
             match record.step {
                 Step::Cleared(cleared) => self.discard(*cleared),
-                Step::Edited { trail, .. } => trail.forget(),
+                Step::Edited { mut trail, .. } => {
+                    trail.forget();
+                    self.journal.spare_trail = Some(trail);
+                }
                 _ => {}
             }
         }

@@ -129,3 +129,15 @@ fn acknowledging_takes_less_work_than_in_the_fifth_version() {
     });
     assert!(newest < fifth, "{newest} and {fifth}");
 }
+
+#[test]
+fn adding_an_entry_allocates_no_trail() {
+    let mut host = backlog(500);
+    let [adding, refused] = ["s", "none"].map(|key| {
+        let command = format!("XADD {{t}}{key} NOMKSTREAM * f v");
+        allocation_counter::measure(|| repeat(&mut host, 1_000, &command)).count_total
+    });
+    println!("{adding} and {refused} allocations");
+    // The entry, the old header and the longer reply take four allocations. A new trail would take two more.
+    assert!(adding < refused + 5_000);
+}

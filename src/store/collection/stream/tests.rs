@@ -9,7 +9,7 @@ use sunstar_rdb::StreamId;
 use super::keys::{PACKED_END_MS, ShortKey};
 use super::records::{LOOSE, PAGES, Section, Topic};
 use super::{ConsumerId, Delivery, Group, Header, Update};
-use crate::collection::{Collection, Form, Kind, Progress};
+use crate::collection::{Collection, Copied, Form, Kind, Progress, Trail};
 use crate::tree::Item;
 
 const FIFTH: Rules = ClusterVersion::FIFTH.rules();
@@ -259,5 +259,27 @@ fn malformed_records_and_entries_cause_no_panic() {
         assert_eq!(stream.to_rdb().stream_state().groups.len(), 1);
         stream.remove_group(b"g", &group);
         assert_eq!(super::records::group_of(stream.at(stream.len() - 1)), 0);
+    }
+}
+
+#[test]
+fn a_short_trim_is_charged_and_undone_like_single_removals() {
+    let (mut stream, _) = stream_with_group(SIXTH);
+    (1..900).for_each(|id| stream.add_entry(StreamId::new(id / 9, id), &[b"f", &[7; 40]], SIXTH));
+    let whole = stream.enlarge().hash();
+    for count in [15, 16, 100, 255, 256] {
+        let [together, singly] = [count, 1].map(|step| {
+            let (large, start, end) = (stream.enlarge(), sunstar_meter::spent(), 1 + step);
+            large.begin_trail(Trail::after(0, Copied::default(), SIXTH, None));
+            (0..count / step).for_each(|_| large.remove_range(1..end));
+            let trail = large.take_trail().unwrap();
+            let effect =
+                (sunstar_meter::spent() - start, trail.bytes(), large.hash(), large.size());
+            assert_eq!(large.recomputed_hash(), large.hash());
+            large.undo(*trail);
+            assert_eq!([large.hash(), large.recomputed_hash()], [whole; 2]);
+            effect
+        });
+        assert_eq!(together, singly, "{count}");
     }
 }
