@@ -161,6 +161,12 @@ impl Disk {
         self.0.snapshots.borrow().is_empty() && self.0.logs.borrow().values().all(Option::is_none)
     }
 
+    /// How many handles, open files and spills refer to the disk.
+    #[cfg(test)]
+    pub(crate) fn users(&self) -> usize {
+        Rc::strong_count(&self.0)
+    }
+
     /// Whether it holds a member of the group that votes in all lanes when it starts.
     pub(crate) fn is_certain(&self, group: GroupId) -> bool {
         let logs = self.0.logs.borrow();

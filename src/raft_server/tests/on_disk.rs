@@ -149,6 +149,26 @@ fn what_is_written_during_a_transfer_leaves_memory_and_reaches_the_joiner() {
 }
 
 #[test]
+fn an_idle_leader_drops_the_spills_of_a_joiner_that_has_died() {
+    let cluster = disk_cluster(ClusterConfig::new(1, 1));
+    cluster.block_on(async {
+        fill(&cluster, N1).await;
+        cluster.sleep(5 * SECOND).await;
+        let users = cluster.disk(N1).users();
+        let joiner = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N1)]));
+        device(&cluster, joiner).await.hanging.set("write");
+        for _ in 0..12 {
+            cluster.server(N1).await.submit(vec![0; 1 << 20]).await.unwrap();
+            cluster.sleep(SECOND).await;
+        }
+        assert!(cluster.disk(N1).users() > users);
+        cluster.crash(joiner);
+        cluster.sleep(30 * SECOND).await;
+        assert_eq!(cluster.disk(N1).users(), users);
+    });
+}
+
+#[test]
 fn a_snapshot_that_fails_is_dropped_and_tried_again() {
     for step in ["take", "read", "receive", "write"] {
         on_disks(async |cluster| {

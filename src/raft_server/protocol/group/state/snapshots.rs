@@ -97,7 +97,8 @@ impl Snapshots {
             Writing::Fetching(fetching) => fetching.deadline(),
             _ => NEVER,
         };
-        self.sendings.values().map(Sending::deadline).fold(own, Time::min)
+        let reviews = self.laggards.values().map(|laggard| laggard.review_at);
+        self.sendings.values().map(Sending::deadline).chain(reviews).fold(own, Time::min)
     }
 
     pub(crate) fn close(mut self, reason: &Reason) {
