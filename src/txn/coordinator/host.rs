@@ -75,6 +75,12 @@ pub trait Host<B: Buffer> {
         Vec::new()
     }
 
+    /// Whether the transaction is large and meets locks only by chance, so that it may ask again at once. On a contested key that
+    /// would only keep its other locks longer.
+    fn meets_locks_by_chance(&self) -> bool {
+        false
+    }
+
     /// Whether the group of a slot may be unable to answer.
     fn seems_down(&self, _: Slot) -> bool {
         false

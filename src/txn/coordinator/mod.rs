@@ -703,7 +703,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             return;
         }
         // Most locks are gone a round or two later. Asking again at once takes no place in a queue, so it cannot deadlock.
-        if self.terms.is_shared
+        if host.meets_locks_by_chance()
             && self.step == Step::Hold
             && self.conflicts.maybe_retry(self.locked.len())
         {

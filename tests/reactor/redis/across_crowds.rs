@@ -94,6 +94,20 @@ fn a_lock_that_lasts_does_not_stop_a_stranger() {
 }
 
 #[test]
+fn work_on_a_contested_key_takes_no_stranger_from_other_groups() {
+    let mut door = three_groups();
+    let clients = [1; 3].map(|node| door.connect_to(node));
+    interrupt(&mut door, "MSET a 0 b 0", 3);
+    for (client, command) in
+        clients.into_iter().zip(["MSET c 1 b 1", "MSET c 2 b 2", "MSET {c}1 1 {a}1 1"])
+    {
+        door.ask(client, command);
+    }
+    door.pass(QUIET);
+    assert_eq!(clients.map(|it| door.heard(it)), ["", "", "+OK"]);
+}
+
+#[test]
 fn a_late_batch_whose_commit_was_sent_is_not_split() {
     let (mut door, clients) = beside_silent_group("a", ["INCR c; INCR a", "INCR {a}1; INCR b"]);
     door.stalled.clear();

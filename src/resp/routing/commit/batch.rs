@@ -42,6 +42,8 @@ pub(crate) struct Member {
     pub(super) needs: Vec<Need>,
     /// The groups that the work needs, in ascending order, if it may go with strangers.
     pub(super) groups: Option<Vec<GroupId>>,
+    /// Other work of this core has needed one of the member's keys at the same time.
+    pub(super) is_contested: bool,
     /// The most members that this member's batch may have. Low after a failed batch, if later commands wait for this one.
     pub(super) members_max: usize,
 }
@@ -122,6 +124,8 @@ impl Batch {
             Entry::Nobody => false,
         };
         is_open
+            && !(member.is_contested
+                && self.party.as_ref().is_some_and(|it| it.common != it.groups))
             && !(method.may_rehearse() && (self.has_records || member.work.has_records))
             && self.members.len() < member.members_max.min(self.members[0].members_max)
             && self.bytes + member.call.len() <= CALLS_MAX
@@ -139,6 +143,10 @@ impl Batch {
         self.has_grown = true;
     }
 
+    pub(super) fn is_contested(&self) -> bool {
+        self.members.iter().any(|member| member.is_contested)
+    }
+
     pub(crate) const fn is_shared(&self) -> bool {
         self.members.len() > 1
     }
@@ -154,6 +162,8 @@ impl Batch {
     /// Whether the batch is late, perhaps for a group or a lock that some of its strangers do not need.
     pub(crate) fn holds_up_strangers(&self, has_met_lock: bool) -> bool {
         self.party.as_ref().is_some_and(|party| party.is_late && party.has_strangers)
+// Contested members would fight for their keys if each went by itself.
+&& !self.is_contested()
             && (has_met_lock
                 || self.members.iter().any(|member| member.groups != self.members[0].groups))
     }

@@ -298,6 +298,11 @@ impl Host<Rope> for GatewayHost<'_, '_> {
         self.steps.outages.has_slot(self.steps.view, slot)
     }
 
+    fn meets_locks_by_chance(&self) -> bool {
+        // Only strangers restrict the primary slot.
+        !self.homes.is_empty()
+    }
+
     fn has_outages(&self) -> bool {
         !self.steps.outages.is_empty()
     }

@@ -94,6 +94,7 @@ impl Merger {
             work,
             needs,
             groups,
+            is_contested: false,
             members_max: usize::MAX,
         });
         self.has_changed = true;
@@ -195,12 +196,13 @@ impl Merger {
         }
         let (mut batches, mut wanted) = (Vec::new(), Set::default());
         self.strangers.begin_batching();
-        for member in std::mem::take(&mut self.waiting) {
+        for mut member in std::mem::take(&mut self.waiting) {
             if !self.aside.is_empty() && self.aside.contains_key(&member.pending.connection) {
                 self.waiting.push(member);
                 continue;
             }
             let needs = &member.needs;
+            member.is_contested = member.is_contested || self.is_contested(needs, &wanted);
             let mut shared = needs.iter().filter_map(|need| self.taken.get(need));
             let found = shared.next().cloned();
             let fits = |batch: &SharedBatch| {
@@ -226,6 +228,12 @@ impl Merger {
             }
         }
         batches
+    }
+
+    /// Whether a batch has one of these keys, or older work waits for one.
+    fn is_contested(&self, needs: &[Need], wanted: &Set<Need>) -> bool {
+        let mut keys = needs.iter().filter(|need| matches!(need, Need::Key(_)));
+        keys.any(|key| self.taken.contains_key(key) || wanted.contains(key))
     }
 
     /// The batch for work that shares no key with any: one of strangers, or an empty one. `None` if the work is to wait.

@@ -4,6 +4,7 @@
 //! Strangers must not suffer from each other's groups:
 //! - A prepared key stays locked while the primary slot's group is down. So that group is one that all of them need.
 //! - A batch that is late is split, unless its commit was sent. It may be waiting for a group that is down, or for a dead gateway's lock.
+//! - Work on a contested key goes only with work on the same groups. A batch with many such keys would conflict with all others.
 //!
 //! The strangers of one turn go together. While a few batches are under way the next ones wait, so batches grow with the load.
 //! A large batch meets other gateways' locks more often, and repeats more work. So the largest weight is halved when one has
@@ -74,6 +75,11 @@ impl Strangers {
         for group in groups {
             let Some(shared) = self.open.get(group).cloned() else { continue };
             let mut batch = shared.borrow_mut();
+            let is_alike =
+                batch.party.as_ref().is_some_and(|it| it.common == groups && it.groups == groups);
+            if !is_alike && (member.is_contested || batch.is_contested()) {
+                continue;
+            }
             let fits = batch.method == Method::Drafted
                 && batch.weight + member.weight() <= self.weight_max
                 && batch.has_room(member);
@@ -96,7 +102,10 @@ impl Strangers {
         }
         let ahead: usize = groups.iter().filter_map(|group| self.pacing.get(group)).sum();
         // Work whose other groups are idle goes on, and could keep this member waiting for ever.
-        if ahead > BATCHES_AHEAD_MAX * groups.len() && now.since(member.since) <= self.usual {
+        if !member.is_contested
+            && ahead > BATCHES_AHEAD_MAX * groups.len()
+            && now.since(member.since) <= self.usual
+        {
             return None;
         }
         let mut party = Party {
