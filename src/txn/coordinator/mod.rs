@@ -27,6 +27,7 @@ mod outage;
 mod rehearsed;
 #[cfg(test)]
 mod tests;
+mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -687,45 +688,6 @@ impl<B: Buffer, E> Coordinator<B, E> {
             matches!(error, Failure::TooOld) && host.now().since(self.began) < host.patience();
         self.conflicts.is_in_vain = true;
         self.phase = Phase::Failing((!is_early).then_some(error), slot);
-    }
-
-    fn meet_lock(&mut self, slot: Slot, answer: &[u8], host: &mut impl Host<B>) {
-        let wanted = Answer::wanted_slot(answer).filter(|_| self.grouping.is_some());
-        let contested = wanted.unwrap_or(slot);
-        host.note(Event::Met(contested));
-        self.conflicts.meet((slot, contested), answer, host.now());
-    }
-
-    /// Waits for the locks that the round has met, the first of them in `slot`.
-    fn wait(&mut self, slot: Slot, host: &mut impl Host<B>) {
-        if self.conflicts.is_hopeless(host.now(), host.patience()) {
-            self.phase = Phase::Failing(Some(Failure::Held), slot);
-            return;
-        }
-        // Most locks are gone a round or two later. Asking again at once takes no place in a queue, so it cannot deadlock.
-        if host.meets_locks_by_chance()
-            && self.step == Step::Hold
-            && self.conflicts.maybe_retry(self.locked.len())
-        {
-            self.phase = Phase::Queued;
-            return;
-        }
-        // A transaction that waits for an overdue lock must not pass the delay on to its other keys.
-        let yields =
-            self.conflicts.must_yield || self.locked.is_empty() || self.conflicts.is_overdue;
-        // A rehearsal that has no locks to give up keeps what it has done.
-        if self.step == Step::Ask && self.participants.is_empty() && self.rounds > 1 {
-            self.phase = Phase::Queued;
-            let calls = self.conflicts.queue(self.terms.ticket, false);
-            return self.send_all(calls, host);
-        }
-        if yields {
-            self.drop_all(host);
-        }
-        // If this slot is the next attempt's primary, it needs no prepare.
-        self.phase = if yields { Phase::Yielding(slot) } else { Phase::Queued };
-        let calls = self.conflicts.queue(self.terms.ticket, !yields || self.terms.is_woken);
-        self.send_all(calls, host);
     }
 
     fn ask_again(&mut self, host: &mut impl Host<B>) {
