@@ -10,7 +10,8 @@ use sunstar_txn::dating::SKEW_MAX_MS;
 use sunstar_txn::rehearsal::{Bodies, Cue};
 
 use super::format::{Header, PLAN, REPLAY, Reading, Response, digest_of_write, take_response};
-use super::link::{Link, Setting};
+use super::link::Link;
+use super::setting::Setting;
 use crate::api::limits::Limits;
 use crate::calls::failure::Failure;
 use crate::calls::memory::size;

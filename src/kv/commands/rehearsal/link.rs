@@ -3,36 +3,15 @@
 use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
 
-use sunstar_base::{Micros, Rules, Slot, Time};
+use sunstar_base::{Micros, Time};
 use sunstar_meter as meter;
-use sunstar_txn::SlotRanges;
 use sunstar_txn::rehearsal::{Bodies, Cue};
 
-use super::cache::CopyCache;
 use super::leases::Leases;
 use crate::calls::failure::Failure;
 
 /// The memory that a rehearsal may always take, so ordinary calls run however full the gateway is.
 const FREE_BYTES: usize = 4 << 20;
-
-/// The parameters that stay the same throughout a rehearsal.
-#[derive(Clone, Debug)]
-pub struct Setting {
-    /// The nonce of the transaction, which seeds the call's random numbers.
-    pub nonce: u64,
-    /// The primary slot. It gives the date if the call names no key.
-    pub home: Slot,
-    /// The ranges, if all slots are locked for the rehearsal.
-    pub ranges: Option<SlotRanges>,
-    /// The gateway's `proto-max-bulk-len`.
-    pub string_max: usize,
-    /// The most bytes of one read.
-    pub call_max: usize,
-    /// The rules of the cluster version in force. Groups may not know the requests of a later one.
-    pub rules: Rules,
-    /// The copies that the core's earlier rehearsals have left.
-    pub cache: CopyCache,
-}
 
 /// What a gateway tells its rehearsal each time that it resumes it.
 #[derive(Clone, Copy, Debug, Default)]

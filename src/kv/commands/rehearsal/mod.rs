@@ -25,8 +25,10 @@ pub(super) mod prepare;
 mod read_ahead;
 mod run;
 pub(super) mod scratch;
+mod setting;
 mod shipping;
 
 pub use self::cache::CopyCache;
 pub use self::driver::Rehearsal;
-pub use self::link::{Setting, Situation};
+pub use self::link::Situation;
+pub use self::setting::Setting;
