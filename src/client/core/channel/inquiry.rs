@@ -9,9 +9,10 @@
 //!
 //! A gateway sends no probes while it asks the leader that its node knows, because the node will name the successor.
 
-use sunstar_base::{ConnectionId, Micros, NodeId, Time};
+use sunstar_base::{ConnectionId, Micros, Time};
 use sunstar_wire::client::{Outcome as Fate, ReplyHead, RequestBuilder};
 
+use super::members::Probe;
 use super::{Channel, Session};
 use crate::core::batch::BatchState;
 use crate::core::shared::Shared;
@@ -30,17 +31,6 @@ const PAUSE_PARTS: u64 = 64;
 
 /// The latency is the moving average of about so many frames.
 const LATENCY_FRAMES: u64 = 8;
-
-/// A stalled channel's question to one member.
-#[derive(Debug)]
-pub(super) struct Probe {
-    node: NodeId,
-    link: Option<ConnectionId>,
-    /// The number of the frame whose answer is awaited.
-    request: Option<u64>,
-    /// The member is not asked before this.
-    due: Time,
-}
 
 impl Channel {
     /// Where and when each request that awaits its reply was sent.

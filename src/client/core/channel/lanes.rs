@@ -14,6 +14,7 @@
 use sunstar_base::{ConnectionId, Micros, NodeId};
 
 use super::Channel;
+use super::members::Lanes;
 use crate::core::shared::Shared;
 
 /// A difference between two round trips that never counts.
@@ -27,74 +28,6 @@ const FRAMES_PER_LEADER: usize = 2;
 
 /// Writes are not divided into smaller frames than this, because each frame has a fixed cost.
 const SHARE_BYTES_MIN: usize = 16 << 10;
-
-/// What a channel knows of its group's lanes.
-#[derive(Debug, Default)]
-pub(super) struct Lanes {
-    /// The lanes' leaders, in the order of their IDs. Empty if the group has one lane.
-    leaders: Vec<Leader>,
-    /// Where in `leaders` the search for the next frame's leader begins, so that idle leaders take turns.
-    next_written: usize,
-    /// How many maps this channel has asked for.
-    maps_asked: usize,
-    /// The bytes at which a frame of writes is full, while writes are divided among several leaders.
-    pub(super) share_bytes: Option<usize>,
-}
-
-#[derive(Debug)]
-struct Leader {
-    node: NodeId,
-    link: Option<ConnectionId>,
-    /// Whether the node has refused to lead or was lost, since the last map named it.
-    has_failed: bool,
-}
-
-impl Lanes {
-    /// Whether the group has several lanes.
-    pub(super) const fn are_several(&self) -> bool {
-        !self.leaders.is_empty()
-    }
-
-    /// Whether `node` leads one of several lanes, as far as is known.
-    pub(super) fn has_leader(&self, node: NodeId) -> bool {
-        self.leaders.iter().any(|it| it.node == node && !it.has_failed)
-    }
-
-    /// Whether `link` is the connection to one of the leaders.
-    pub(super) fn uses(&self, link: ConnectionId) -> bool {
-        self.leaders.iter().any(|it| it.link == Some(link))
-    }
-
-    /// Takes the leaders from a map. Those that stay keep their connections.
-    pub(super) fn update(&mut self, (first, others): (NodeId, &[NodeId]), shared: &mut Shared) {
-        let mut before = std::mem::take(&mut self.leaders);
-        for node in others.iter().copied().chain((!others.is_empty()).then_some(first)) {
-            if let Err(at) = self.leaders.binary_search_by_key(&node, |it| it.node) {
-                let kept = before.iter_mut().find(|it| it.node == node);
-                let link = kept.and_then(|it| it.link.take());
-                self.leaders.insert(at, Leader { node, link, has_failed: false });
-            }
-        }
-        for link in before.into_iter().filter_map(|it| it.link) {
-            shared.leave(link);
-        }
-    }
-
-    /// Avoids the leader at the end of `link` until a map names it again.
-    pub(super) fn fail(&mut self, link: ConnectionId, shared: &mut Shared) {
-        if let Some(leader) = self.leaders.iter_mut().find(|it| it.link == Some(link)) {
-            (leader.link, leader.has_failed) = (None, true);
-            shared.leave(link);
-        }
-    }
-
-    /// Leaves the connections to all leaders.
-    pub(super) fn leave(&mut self, shared: &mut Shared) {
-        for link in self.leaders.iter_mut().filter_map(|it| it.link.take()) {
-            shared.leave(link);
-        }
-    }
-}
 
 impl Channel {
     /// Connects to all leaders, and asks one of them for the map when that is due. A gateway whose node leads a lane

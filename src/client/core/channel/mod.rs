@@ -14,6 +14,7 @@ mod expiry;
 mod inquiry;
 mod lanes;
 mod lingering;
+mod members;
 mod parting;
 mod reply;
 mod steps;
@@ -26,8 +27,7 @@ use sunstar_base::limits::SESSION_WINDOW_MAX;
 use sunstar_base::{ConnectionId, GroupId, Micros, NodeId, Sequence, SessionId, Time};
 use sunstar_wire::client::{FOLLOWS, encode_open_owned_session, encode_open_session};
 
-use self::inquiry::Probe;
-use self::lanes::Lanes;
+use self::members::{Lanes, Probe};
 use super::batch::{Batch, BatchState, Staged};
 use super::fields::Fields;
 use super::planted::{PlantedBug, is_planted};
