@@ -69,6 +69,7 @@ LOADS = {
         "get": Load("client", 1, 2048, f"{SMALL} --workload=get"),
         "cluster-set": Load("resp", 1, 1024, f"{SMALL} --protocol=resp-cluster"),
         "plain-set": Load("resp-plain", 32, 1024, f"{SMALL} --protocol=resp"),
+        "plain-get": Load("resp-plain", 32, 1024, f"{SMALL} --protocol=resp --workload=get"),
         "plain-mset": Load("resp-plain", 32, 32),
     },
     "slow-links": {

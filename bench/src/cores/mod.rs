@@ -159,6 +159,14 @@ impl Growth {
         )
     }
 
+    /// Rows for the README, with a group for each core: native writes, and pipelines of plain clients.
+    pub(crate) fn headlines(&self) -> Vec<String> {
+        let (cores, kind) = (self.cores, if self.are_real { "" } else { " slow" });
+        let (spread, set, get, native) = (2, 1, 2, self.loads.len() - 1);
+        let [set, get, native] = [set, get, native].map(|it| figure(self.ratio(spread, it).median));
+        vec![format!("{cores}{kind} cores over one | {native}× | {set}× | {get}×")]
+    }
+
     fn rate(&self, system: usize, load: usize) -> Spread {
         Spread::of(self.rates.iter().map(|round| round[system][load]))
     }

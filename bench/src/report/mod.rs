@@ -139,7 +139,7 @@ impl Section {
     }
 
     fn has_headlines(self) -> bool {
-        matches!(self, Self::Valkey | Self::Etcd)
+        matches!(self, Self::Valkey | Self::Etcd | Self::Cores)
     }
 
     fn check_markers(self, checkout: &Path) -> Result<(), BenchError> {
@@ -170,7 +170,8 @@ impl Section {
             Self::Overwrites => overwrites::measure(rig, options.overwrite_seconds),
             Self::FirstSeconds => first_seconds::measure(rig).map(plain),
             Self::Etcd => throughput::beside_etcd(rig, &options.etcd),
-            Self::Cores => cores::measure(rig, CORES.into()).map(|it| plain(it.describe(rig))),
+            Self::Cores => cores::measure(rig, CORES.into())
+                .map(|it| Findings { headlines: it.headlines(), ..plain(it.describe(rig)) }),
             Self::ThreeNodes => throughput::by_groups(rig, Layout { nodes: 3, cores: 4 }),
             Self::OneNode => throughput::by_groups(rig, Layout { nodes: 1, cores: 16 }),
             Self::Failover => failover::measure(rig).map(plain),
