@@ -54,7 +54,7 @@ const RESTRICTIONS: &[Restriction] = &[
         prefixes: &["glommio"],
         harmless: &[],
         // The crate's root re-exports it, for users who bring their own executor.
-        allowed: &["io/admin", "raft_server/io", "raft_server/mod.rs"],
+        allowed: &["admin", "raft_server/io", "raft_server/lib.rs"],
         reason: "the runtime stays behind the administration port, so that another can take its place",
     },
     Restriction {
@@ -74,7 +74,7 @@ const RESTRICTIONS: &[Restriction] = &[
         prefixes: &["async", "await"],
         harmless: &[],
         allowed: &[
-            "io/admin",
+            "admin",
             "client/drivers/asynchronous",
             "client/drivers/operations.rs",
             "client/drivers/transactions.rs",

@@ -12,7 +12,7 @@ use crate::source::{SourceFile, folder_of_crate, named_paths};
 /// need no place in the order.
 pub(crate) const ORDERS: &[(&str, &[&str])] = &[
     ("src/client", &["api", "core", "drivers"]),
-    ("src/io/admin", &["replacement"]),
+    ("src/admin", &["replacement"]),
     ("src/kv", &["api", "state", "locks", "calls", "commands", "machine", "snapshot"]),
     (
         "src/kv/commands",

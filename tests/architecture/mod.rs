@@ -51,7 +51,7 @@ fn code_asks_for_rules_by_name() {
 #[test]
 fn a_look_at_a_version_number_is_caught() {
     let rules = versions::released_rules();
-    let count = |text| versions::violations(&file("src/kv/mod.rs", text), &rules).len();
+    let count = |text| versions::violations(&file("src/kv/lib.rs", text), &rules).len();
     for wrong in [
         "if version >= ClusterVersion::FOURTH {}",
         "let old = sunstar_base::ClusterVersion::THIRD > version;",
@@ -102,19 +102,19 @@ fn a_planted_violation_is_caught_wherever_it_hides() {
         ("src/server/ctl.rs", "mod inner { use super::super::super::{base::Term, raft::Raft}; }"),
         ("src/server/ctl.rs", "mod tests { use crate::raft::Raft; }"),
         ("src/server/mod.rs", "use crate::*;"),
-        ("src/server/ctl/mod.rs", "use sunstar_reactor::Reactor;"),
-        ("src/server/ctl/mod.rs", "use sunstar_simulation::World;"),
+        ("src/server/ctl/lib.rs", "use sunstar_reactor::Reactor;"),
+        ("src/server/ctl/lib.rs", "use sunstar_simulation::World;"),
         ("src/io/disk.rs", "async fn f() {}"),
         ("src/io/disk.rs", "use glommio::io::DmaFile;"),
-        ("src/kv/mod.rs", "pub async fn get() {}"),
-        ("src/kv/mod.rs", "fn f() { unsafe { g() } }"),
-        ("src/kv/mod.rs", "use std::{fs::File, io};"),
-        ("src/kv/mod.rs", "fn f() -> std::time::Instant { todo!() }"),
-        ("src/kv/mod.rs", "use std::time::{Duration, Instant};"),
-        ("src/reactor/mod.rs", "use glommio::Task;"),
+        ("src/kv/lib.rs", "pub async fn get() {}"),
+        ("src/kv/lib.rs", "fn f() { unsafe { g() } }"),
+        ("src/kv/lib.rs", "use std::{fs::File, io};"),
+        ("src/kv/lib.rs", "fn f() -> std::time::Instant { todo!() }"),
+        ("src/kv/lib.rs", "use std::time::{Duration, Instant};"),
+        ("src/reactor/lib.rs", "use glommio::Task;"),
         ("src/server/mod.rs", "use glommio::Task;"),
-        ("src/reactor/mod.rs", "fn f() -> u64 { fastrand::u64(..) }"),
-        ("src/reactor/mod.rs", "fn f() { fastrand::Rng::new(); }"),
+        ("src/reactor/lib.rs", "fn f() -> u64 { fastrand::u64(..) }"),
+        ("src/reactor/lib.rs", "fn f() { fastrand::Rng::new(); }"),
         ("src/novelty/mod.rs", "fn f() {}"),
     ];
     for (path, text) in planted {
@@ -135,16 +135,16 @@ fn what_is_allowed_passes() {
             r##"const A: &str = "crate::io \" async"; const B: &str = r#"unsafe"#;"##,
         ),
         ("src/raft/log.rs", "fn f<'a>(x: &'a u8) -> char { '\\'' } const C: char = '\"';"),
-        ("src/kv/mod.rs", "use std::time::Duration; use std::net::SocketAddr;"),
-        ("src/kv/mod.rs", "fn f(rng: &mut fastrand::Rng) { fastrand::Rng::with_seed(1); }"),
-        ("src/reactor/mod.rs", "use crate::raft::Raft; fn f(x: X) { x.io::<u8>(); self::g(); }"),
+        ("src/kv/lib.rs", "use std::time::Duration; use std::net::SocketAddr;"),
+        ("src/kv/lib.rs", "fn f(rng: &mut fastrand::Rng) { fastrand::Rng::with_seed(1); }"),
+        ("src/reactor/lib.rs", "use crate::raft::Raft; fn f(x: X) { x.io::<u8>(); self::g(); }"),
         (
             "src/client/drivers/blocking/sockets.rs",
             "use std::net::TcpStream; use std::time::Instant;",
         ),
         ("src/client/drivers/asynchronous/client.rs", "async fn f() {}"),
-        ("src/io/admin/server.rs", "use glommio::Task; async fn f() { unsafe {} }"),
-        ("src/server/backup/mod.rs", "use crate::store::Store; use sunstar_admin::Source;"),
+        ("src/admin/server.rs", "use glommio::Task; async fn f() { unsafe {} }"),
+        ("src/server/backup/lib.rs", "use crate::store::Store; use sunstar_admin::Source;"),
         ("src/lib.rs", "pub mod io; pub mod base;"),
     ];
     for (path, text) in harmless {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 /// One Rust file of the repository.
 pub(crate) struct SourceFile {
-    /// Relative to the repository, with forward slashes: `src/raft/mod.rs`.
+    /// Relative to the repository, with forward slashes: `src/raft/lib.rs`.
     pub(crate) path: String,
     /// The text as it stands.
     pub(crate) text: String,
@@ -30,7 +30,7 @@ impl SourceFile {
     }
 
     /// How many names at the front of [`Self::module`] are the folder of the file's crate: 0 in the crate `sunstar`, 1
-    /// in `src/raft`, 2 in `src/io/admin`.
+    /// in `src/raft`, 2 in `src/admin`.
     pub(crate) fn crate_depth(&self) -> usize {
         let mut folders = Path::new(&self.path).ancestors().skip(1);
         let root = folders.find(|folder| repository().join(folder).join("Cargo.toml").exists());

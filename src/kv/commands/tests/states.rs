@@ -155,7 +155,7 @@ fn draw_valid(row: &'static Command, random: &mut Rng) -> Sample {
         }
         error = format!("{:?}: {}", request.sample.words, super::text(&reply));
     }
-    panic!("{row:?} never succeeds: give it values in commands/generator/values.rs. {error}");
+    panic!("{row:?} never succeeds: give it values in generator/values.rs. {error}");
 }
 
 fn meet_states(request: &Request, random: &mut Rng) {
