@@ -1,4 +1,4 @@
-//! Rules are compared with a real Redis by `tools/likeness`; these tests cover what Redis does not have.
+//! Rules are compared with a real Redis by `tests/system/likeness`; these tests cover what Redis does not have.
 
 use std::net::IpAddr;
 

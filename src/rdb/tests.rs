@@ -1,4 +1,4 @@
-//! The fixtures were written by real servers, through `tools/migration/fixtures.py`.
+//! The fixtures were written by real servers, through `tests/system/migration/fixtures.py`.
 
 use sunstar_base::limits::VALUE_MAX;
 

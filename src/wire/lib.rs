@@ -29,7 +29,7 @@ pub mod resp;
 
 pub use error::WireError;
 
-/// What `flatc` makes of `schema/`; `tools/check-schema` compares.
+/// What `flatc` makes of `schema/`; `tools/xtask/check-schema` compares.
 #[expect(
     warnings,
     unsafe_code,

@@ -21,7 +21,7 @@ const OTHER_PAGES: [&str; 8] = [
     "bench/README.md",
     "schema/README.md",
     "tests/compat/README.md",
-    "tools/clients/README.md",
+    "tests/system/clients/README.md",
 ];
 
 /// What is wrong with the documents of the repository at `root`, one line each.

@@ -1,4 +1,4 @@
-//! A backup of real nodes, restored into a cluster of another shape. `tools/backup/run.py` goes further.
+//! A backup of real nodes, restored into a cluster of another shape. `tests/system/backup/run.py` goes further.
 
 use std::fs::{self, File};
 use std::process::{Child, Command, Stdio};

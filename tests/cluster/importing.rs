@@ -1,4 +1,4 @@
-//! `sunstar import` and `sunstar export` with files and a mock of Redis. `tools/migration` tests them against real ones.
+//! `sunstar import` and `sunstar export` with files and a mock of Redis. `tests/system/migration` tests them against real ones.
 
 mod live;
 mod logs;

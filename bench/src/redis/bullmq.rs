@@ -68,11 +68,11 @@ fn pinned_version() -> String {
 }
 
 const PROGRAM: &str = "bullmq.js";
-const PACKAGE: &str = include_str!("../../../tools/clients/frameworks/package.json");
+const PACKAGE: &str = include_str!("../../../tests/system/clients/frameworks/package.json");
 const FILES: [(&str, &str); 3] = [
     (PROGRAM, include_str!("../../bullmq.js")),
     ("package.json", PACKAGE),
-    ("package-lock.json", include_str!("../../../tools/clients/frameworks/package-lock.json")),
+    ("package-lock.json", include_str!("../../../tests/system/clients/frameworks/package-lock.json")),
 ];
 
 #[cfg(test)]

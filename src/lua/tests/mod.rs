@@ -20,7 +20,7 @@ const SMALL: Limits = Limits { work: 500_000, compile_work: 500_000, memory: 2 <
 /// The same from cluster version 4 on, with work enough for some collections.
 const COLLECTED: Limits = Limits { work: 4_000_000, collects_garbage: true, ..SMALL };
 
-/// Answers as Redis does with the data of `tools/lua/record.py`.
+/// Answers as Redis does with the data of `tests/system/lua/record.py`.
 #[derive(Default)]
 struct Fixture {
     calls: Vec<Vec<u8>>,

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use sunstar_base::{Micros, Time};
 
-/// The version of Redis that clients take this server for. Libraries choose commands by it, so `tools/likeness` checks that its
+/// The version of Redis that clients take this server for. Libraries choose commands by it, so `tests/system/likeness` checks that its
 /// commands and options are served.
 pub(crate) const REDIS_VERSION: &str = "7.4.0";
 

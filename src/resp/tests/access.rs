@@ -1,4 +1,4 @@
-//! Logins and rights. Rules and error texts are compared with a real Redis by `tools/likeness`.
+//! Logins and rights. Rules and error texts are compared with a real Redis by `tests/system/likeness`.
 
 use sunstar_acl::Edit;
 use sunstar_base::call::call_of;

@@ -1,7 +1,7 @@
 //! How much memory a large collection counts for.
 //!
 //! Replicas refuse commands by these counts, so they follow from the content alone, not from the shape of a tree, and
-//! never rise when an element goes. `tools/limits/memory.py` compares them with resident memory.
+//! never rise when an element goes. `tests/system/limits/memory.py` compares them with resident memory.
 
 use super::deadlines::UNINDEXED_MAX;
 use super::element::Kind;

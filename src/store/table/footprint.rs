@@ -1,7 +1,7 @@
 //! How much memory an entry counts for.
 //!
 //! Replicas refuse commands by this count, so it follows from an entry's content alone and belongs to the cluster
-//! version. It is calibrated to the server's allocator: `tools/limits/memory.py` makes the comparison.
+//! version. It is calibrated to the server's allocator: `tests/system/limits/memory.py` makes the comparison.
 
 use super::compact::INLINE_MAX;
 use super::entry::Entry;

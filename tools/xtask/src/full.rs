@@ -120,11 +120,11 @@ fn frameworks(context: &Context) -> Result<()> {
     for shape in ["--groups=1", "--groups=3", "--atomic"] {
         cmd!(
             context.shell,
-            "python3 tools/clients/frameworks/run.py {server} {shape} --libraries {libraries}"
+            "python3 tests/system/clients/frameworks/run.py {server} {shape} --libraries {libraries}"
         )
         .run()?;
     }
-    let failover = "tools/clients/frameworks/failover.py";
+    let failover = "tests/system/clients/frameworks/failover.py";
     Ok(cmd!(context.shell, "python3 {failover} {server} --libraries {libraries}").run()?)
 }
 
@@ -133,20 +133,20 @@ fn partition(context: &Context) -> Result<()> {
     programs::debian(context, &packages)?;
     programs::NODE.get(context)?;
     let (server, libraries) = (server_for_scripts(context)?, context.path("frameworks"));
-    let partition = "tools/clients/frameworks/partition.py";
+    let partition = "tests/system/clients/frameworks/partition.py";
     Ok(cmd!(context.shell, "python3 {partition} {server} --libraries {libraries}").run()?)
 }
 
 fn zones(context: &Context) -> Result<()> {
     programs::debian(context, &[("ip", "iproute2"), ("nft", "nftables")])?;
     let server = server_for_scripts(context)?;
-    Ok(cmd!(context.shell, "python3 tools/limits/zones.py {server}").run()?)
+    Ok(cmd!(context.shell, "python3 tests/system/limits/zones.py {server}").run()?)
 }
 
 fn eviction(context: &Context) -> Result<()> {
     let [.., valkey] = &programs::NEWER_SERVERS;
     let (server, valkey) = (server_for_scripts(context)?, valkey.get(context)?);
-    Ok(cmd!(context.shell, "python3 tools/limits/eviction.py {server} {valkey}").run()?)
+    Ok(cmd!(context.shell, "python3 tests/system/limits/eviction.py {server} {valkey}").run()?)
 }
 
 pub(crate) fn likeness(context: &Context, arguments: &[&str]) -> Result<()> {
@@ -163,25 +163,25 @@ pub(crate) fn likeness(context: &Context, arguments: &[&str]) -> Result<()> {
 fn types(context: &Context) -> Result<()> {
     let (shell, server) = (&context.shell, server_for_scripts(context)?);
     let redis = programs::REDIS.get(context)?;
-    let python = programs::python(context, "types", &["-r", "tools/types/requirements.txt"])?;
-    cmd!(shell, "{python} tools/types/streams.py {server} {redis} --commands 10000").run()?;
-    cmd!(shell, "{python} tools/types/queues.py {server}").run()?;
-    cmd!(shell, "{python} tools/types/consumers.py {server}").run()?;
+    let python = programs::python(context, "types", &["-r", "tests/system/types/requirements.txt"])?;
+    cmd!(shell, "{python} tests/system/types/streams.py {server} {redis} --commands 10000").run()?;
+    cmd!(shell, "{python} tests/system/types/queues.py {server}").run()?;
+    cmd!(shell, "{python} tests/system/types/consumers.py {server}").run()?;
     for queue in ["celery", "huey"] {
-        cmd!(shell, "{python} tools/types/jobs.py {server} {queue} --jobs 1000").run()?;
+        cmd!(shell, "{python} tests/system/types/jobs.py {server} {queue} --jobs 1000").run()?;
     }
-    Ok(cmd!(shell, "{python} tools/types/locks.py {server} --changes 100").run()?)
+    Ok(cmd!(shell, "{python} tests/system/types/locks.py {server} --changes 100").run()?)
 }
 
 fn migration(context: &Context) -> Result<()> {
     programs::debian(context, &[("openssl", "openssl")])?;
     let (server, redis) = (server_for_scripts(context)?, programs::REDIS.get(context)?);
-    cmd!(context.shell, "python3 tools/migration/run.py {server} {redis}").run()?;
+    cmd!(context.shell, "python3 tests/system/migration/run.py {server} {redis}").run()?;
     // Later steps must not find these servers first on `PATH`.
     let _path = context.shell.push_env("PATH", context.shell.var("PATH")?);
     let newer = programs::NEWER_SERVERS.iter().map(|program| program.get(context));
     let newer = newer.collect::<Result<Vec<_>>>()?;
-    let script = "tools/migration/versions_check.py";
+    let script = "tests/system/migration/versions_check.py";
     Ok(cmd!(context.shell, "python3 {script} {server} {redis} {newer...}").run()?)
 }
 
@@ -227,7 +227,7 @@ fn backups(context: &Context) -> Result<()> {
     let checks = ["manual", "shape", "seconds", "interruptions", "damage"];
     cmd!(
         context.shell,
-        "python3 tools/backup/run.py {server} {checks...} --checker {checker} --rclone {rclone}"
+        "python3 tests/system/backup/run.py {server} {checks...} --checker {checker} --rclone {rclone}"
     )
     .run()?;
     Ok(())
@@ -270,7 +270,7 @@ fn monitoring_check(context: &Context, check: &str) -> Result<()> {
     programs::debian(context, &[("chromium", "chromium"), ("promtool", "prometheus"), fonts])?;
     let server = server_for_scripts(context)?;
     let python = programs::python(context, "browser", &["playwright"])?;
-    Ok(cmd!(context.shell, "{python} tools/monitoring/run.py {check} {server}").run()?)
+    Ok(cmd!(context.shell, "{python} tests/system/monitoring/run.py {check} {server}").run()?)
 }
 
 fn packages(context: &Context) -> Result<()> {
@@ -288,7 +288,7 @@ fn packages(context: &Context) -> Result<()> {
 fn memory(context: &Context) -> Result<()> {
     programs::need_root("a cgroup")?;
     let server = server_for_scripts(context)?;
-    Ok(cmd!(context.shell, "python3 tools/limits/memory.py {server}").run()?)
+    Ok(cmd!(context.shell, "python3 tests/system/limits/memory.py {server}").run()?)
 }
 
 /// The script names the programs that it lacks.
@@ -296,7 +296,7 @@ fn containers(context: &Context) -> Result<()> {
     programs::need_root("containers")?;
     let server = builds::server(context)?;
     let python = programs::python(context, "packages", &["kubernetes-validate", "PyYAML"])?;
-    Ok(cmd!(context.shell, "{python} tools/packaging/tests/containers.py {server}").run()?)
+    Ok(cmd!(context.shell, "{python} tests/system/packaging/containers.py {server}").run()?)
 }
 
 /// The scripts name the programs that they lack.
@@ -304,7 +304,7 @@ fn debian(context: &Context) -> Result<()> {
     programs::need_root("virtual machines")?;
     let (shell, server) = (&context.shell, builds::server(context)?);
     let package = cmd!(shell, "bash tools/packaging/build-deb {server}").read()?;
-    Ok(cmd!(shell, "python3 tools/packaging/tests/debian.py {package}").run()?)
+    Ok(cmd!(shell, "python3 tests/system/packaging/debian.py {package}").run()?)
 }
 
 /// The server that ships. Also builds the testbed, through which scripts start it.

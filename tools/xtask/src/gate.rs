@@ -54,7 +54,7 @@ fn format(context: &Context) -> Result<()> {
 
 fn schema(context: &Context) -> Result<()> {
     programs::python(context, "lints", &[FLATC])?;
-    Ok(cmd!(context.shell, "sh tools/check-schema").run()?)
+    Ok(cmd!(context.shell, "sh tools/xtask/check-schema").run()?)
 }
 
 fn dependencies(context: &Context) -> Result<()> {

@@ -146,9 +146,9 @@ mod tests {
 
     #[test]
     fn only_tests_go_without_types() {
-        assert!(is_test("tools/packaging/tests/pods.py"));
-        assert!(is_test("tools/clients/frameworks/rq_check.py"));
-        assert!(!is_test("tools/limits/memory.py"));
+        assert!(is_test("tests/system/packaging/pods.py"));
+        assert!(is_test("tests/system/clients/frameworks/rq_check.py"));
+        assert!(!is_test("tests/system/limits/memory.py"));
         assert!(!is_test("tools/contests/tests.py"));
     }
 }

@@ -1,4 +1,4 @@
-//! Collections in the machine. `tools/likeness` compares the commands' replies with Redis'.
+//! Collections in the machine. `tests/system/likeness` compares the commands' replies with Redis'.
 
 use sunstar_base::hex_dump;
 

@@ -1,4 +1,4 @@
-//! Consumer groups in the machine: what takes time, waiting, limits or another replica. `tools/likeness` compares their
+//! Consumer groups in the machine: what takes time, waiting, limits or another replica. `tests/system/likeness` compares their
 //! replies with Redis'.
 
 use sunstar_store::effects::Event;

@@ -1,4 +1,4 @@
-//! Fields that expire, in the machine: what takes time, many fields or another replica. `tools/likeness` compares replies
+//! Fields that expire, in the machine: what takes time, many fields or another replica. `tests/system/likeness` compares replies
 //! with Redis'.
 
 use sunstar_store::effects::Event;

@@ -1,4 +1,4 @@
-//! Streams in the machine. `tools/types/streams.py` compares their replies and payloads with Redis'.
+//! Streams in the machine. `tests/system/types/streams.py` compares their replies and payloads with Redis'.
 
 use super::*;
 

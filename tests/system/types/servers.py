@@ -1,4 +1,4 @@
-"""What the checks in this directory add to tools/testbed.py: bulk loads, and faults around one key."""
+"""What the checks in this directory add to tests/support/python/testbed.py: bulk loads, and faults around one key."""
 
 import itertools
 import os

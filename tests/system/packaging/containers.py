@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Tests the image, the seccomp profile and the Kubernetes manifests, without Docker or Kubernetes.
 
-    tools/packaging/tests/containers.py SERVER
+    tests/system/packaging/containers.py SERVER
 
 Needs root, a `sunstar` binary that runs on Debian 12, the programs named in `main`, and PyYAML.
 """

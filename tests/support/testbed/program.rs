@@ -1,4 +1,4 @@
-//! `sunstar-testbed`: the testbed for scripts in other languages. `tools/testbed.py` is its binding for Python.
+//! `sunstar-testbed`: the testbed for scripts in other languages. `tests/support/python/testbed.py` is its binding for Python.
 //!
 //! Each line of standard input is a [`Request`] in JSON, and is answered by one line, `{"ok": …}` or
 //! `{"error": "…"}`. One run has one directory and at most one cluster. When the input closes, even during a wait,
@@ -36,7 +36,7 @@ fn main() -> io::Result<ExitCode> {
     if !arguments.is_empty() {
         eprintln!(
             "sunstar-testbed takes no arguments but `without-io-uring PROGRAM…`: it reads requests, as \
-             tools/testbed.py sends them"
+             tests/support/python/testbed.py sends them"
         );
         return Ok(ExitCode::from(2));
     }

@@ -1,4 +1,4 @@
-"""The testbed (tests/testbed) for the Python checks in tools/.
+"""The testbed (tests/support/testbed) for the Python checks in tools/.
 
 The program `sunstar-testbed` lays out, starts, kills and waits for the nodes; this module only sends it requests.
 """
@@ -49,7 +49,7 @@ class Scope(contextlib.ExitStack):
         self.push(self._show_logs)
 
     def ask(self, action: str, **fields: object) -> Any:
-        """Sends one request of tests/testbed/remote/request.rs, and returns its result."""
+        """Sends one request of tests/support/testbed/remote/request.rs, and returns its result."""
         requests, replies = self._testbed.stdin, self._testbed.stdout
         assert requests and replies
         with self._turn:

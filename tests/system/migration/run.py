@@ -280,7 +280,7 @@ def secured(lab, _):
 
 
 def payloads(lab, _):
-    """Beyond tools/likeness: compressed payloads, and the largest values."""
+    """Beyond tests/system/likeness: compressed payloads, and the largest values."""
     redis, sunstar = lab.redis("--proto-max-bulk-len", "1gb"), lab.sunstar()
     for value in [b"", b"-32769", b"abc" * 9_000, bytes(MIB), random.Random(1).randbytes(MIB)]:
         for giver, taker in (redis, sunstar), (sunstar, redis):

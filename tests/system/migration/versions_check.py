@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Imports every type from each of these servers in every way, and expects each key to be equal or named.
 
-tools/migration/versions_check.py SUNSTAR REDIS-SERVER... [--only WAY...]
+tests/system/migration/versions_check.py SUNSTAR REDIS-SERVER... [--only WAY...]
 """
 
 import argparse

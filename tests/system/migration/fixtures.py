@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Has a server write a fixture for src/rdb, with every encoding that it knows.
 
-    tools/migration/fixtures.py REDIS-SERVER FILE [SETTING...]
+    tests/system/migration/fixtures.py REDIS-SERVER FILE [SETTING...]
 
 Each key is named after its type. The committed files used these settings:
 
