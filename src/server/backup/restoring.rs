@@ -55,7 +55,7 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
         if !replaces {
             target.check_unused(None)?;
         }
-        (version::of_data(&mut target.client)?, target.query()?)
+        (version::probe_backup_formats(&mut target.client)?, target.query()?)
     };
     let mut dry_run = DryRun::new(version, wall());
     let (mut backup, origin) =
@@ -242,7 +242,7 @@ impl Target {
             return Ok(0);
         };
         let now = WallTime(date_ms.saturating_add(1).saturating_mul(1_000));
-        let (mut dry_run, mut lost) = (DryRun::new(version::of_data(&mut self.client)?, now), 0);
+        let (mut dry_run, mut lost) = (DryRun::new(version::probe_backup_formats(&mut self.client)?, now), 0);
         backup.for_each_slot("comparing", |content| {
             let slot = content.slot();
             if has_changed(slot) {

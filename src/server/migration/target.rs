@@ -98,7 +98,7 @@ impl Target {
     /// If the user may not ask, a write that is too long fails later.
     pub(super) fn sizes(&mut self) -> Result<Sizes, Failure> {
         let Some(client) = &mut self.client else { return Ok(Sizes::LONG) };
-        Ok(match version::of_data(client)? {
+        Ok(match version::probe_data_types(client)? {
             version if version.rules().has_long_values() => Sizes { version, ..Sizes::LONG },
             version => Sizes { has_types: version.rules().has_collections(), ..Sizes::SHORT },
         })

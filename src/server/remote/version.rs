@@ -1,4 +1,4 @@
-//! Which data a cluster takes. Client ports do not tell the cluster version, so reads try its rules.
+//! Detects which data a cluster accepts. Client ports do not report the cluster version, so probes test its rules.
 
 use sunstar_base::call::call_of;
 use sunstar_base::limits::KEY_MAX;
@@ -7,26 +7,50 @@ use sunstar_cli::failure::Failure;
 use sunstar_client::blocking::Client;
 use sunstar_client::{Answer, ClientError, Command, Rejection, Reply};
 
-/// The newest version that takes no more types and sizes than the cluster. If the user may not ask, it takes all.
+/// Returns the newest cluster version that accepts the same types and sizes as the cluster. Sends only reads.
+///
+/// A probe that the user has no permission for counts as accepted.
 ///
 /// # Errors
 /// If a read gets no answer.
-pub fn of_data(client: &mut Client) -> Result<ClusterVersion, Failure> {
-    Ok(if !is_refused(client, b"EXISTS", &vec![b'k'; KEY_MAX + 1])? {
-        ClusterVersion::NEWEST
-    } else if is_refused(client, b"LLEN", b"k")? {
-        ClusterVersion::SECOND
-    } else {
-        ClusterVersion::THIRD
-    })
+pub fn probe_data_types(client: &mut Client) -> Result<ClusterVersion, Failure> {
+    let probes: [(&[&[u8]], _); 3] = [
+        (&[b"LLEN", b"k"], ClusterVersion::SECOND),
+        (&[b"EXISTS", &vec![b'k'; KEY_MAX + 1]], ClusterVersion::THIRD),
+        (&[b"HTTL", b"k", b"FIELDS", b"1", b"f"], ClusterVersion::FOURTH),
+    ];
+    for (args, version_if_refused) in probes {
+        let (slot, call) = (Slot::of_key(args[1]), &call_of(args));
+        if error_reply(client, Command::CallSlot { slot, call, reads: true })?.starts_with("ERR") {
+            return Ok(version_if_refused);
+        }
+    }
+    Ok(ClusterVersion::NEWEST)
 }
 
-fn is_refused(client: &mut Client, command: &[u8], key: &[u8]) -> Result<bool, Failure> {
-    let (slot, call) = (Slot::of_key(key), &call_of([command, key]));
-    let ticket = client.submit(Command::CallSlot { slot, call, reads: true });
-    match client.wait(ticket.map_err(Failure::failed)?).and_then(Answer::into_reply) {
-        Ok(reply) => Ok(matches!(reply.value, Reply::Error(error) if error.starts_with("ERR"))),
-        Err(ClientError::Rejected(Rejection::Malformed)) => Ok(false),
-        Err(error) => Err(Failure::failed(format!("slot {slot} of the target: {error}"))),
+/// Returns the newest cluster version that loads the same backup formats as the cluster. Needs all permissions.
+///
+/// # Errors
+/// If a probe gets no answer.
+pub fn probe_backup_formats(client: &mut Client) -> Result<ClusterVersion, Failure> {
+    let version = probe_data_types(client)?;
+    if !version.rules().loads_piece_format_5() {
+        return Ok(version);
+    }
+    // Every version rejects a piece that ends after its format number, so this write changes nothing. Version 5
+    // rejects the number itself, in words that cannot change, because replies are part of the replicated state.
+    let call = &call_of([&b"LOADSLOT"[..], b"0", &6_u16.to_le_bytes()]);
+    let probe = Command::CallSlot { slot: Slot::of_key(b"k"), call, reads: false };
+    let is_fifth = error_reply(client, probe)?.ends_with("reads formats 2 to 5");
+    Ok(if is_fifth { ClusterVersion::FIFTH } else { version })
+}
+
+/// Runs `probe`, and returns the text of its error reply. The text is empty if the probe succeeded or was not permitted.
+fn error_reply(client: &mut Client, probe: Command<'_>) -> Result<String, Failure> {
+    let ticket = client.submit(probe).map_err(Failure::failed)?;
+    match client.wait(ticket).and_then(Answer::into_reply).map(|reply| reply.value) {
+        Ok(Reply::Error(error)) => Ok(error),
+        Ok(_) | Err(ClientError::Rejected(Rejection::Malformed)) => Ok(String::new()),
+        Err(error) => Err(Failure::failed(format!("cannot detect the version of the target: {error}"))),
     }
 }

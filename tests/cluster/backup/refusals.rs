@@ -79,6 +79,20 @@ fn an_older_cluster_takes_a_backup_whole_or_keeps_its_keys() {
     assert_eq!(call(&mut old, "LLEN b"), Reply::Integer(1));
 }
 
+#[test]
+fn a_newer_backup_format_is_refused_before_any_key_is_removed() {
+    for (version, write) in [(4, "XGROUP CREATE a g $ MKSTREAM"), (5, "XADD a * field value")] {
+        let source = testbed().start(ONE);
+        let target = testbed().start_with(ONE, &[&format!("--cluster-version-max={version}")]);
+        let mut old = connect(&target);
+        old.put(b"b", b"old").unwrap();
+        call(&mut connect(&source), write);
+        let restore = ["restore", &back_up(&source, "backup"), "--replace"];
+        assert_refused(&target, &restore, "raise --cluster-version-max");
+        assert_eq!(old.get(b"b").unwrap().value.unwrap(), b"old");
+    }
+}
+
 /// Writes parts of `value` to the keys `{a}0`, `{a}1`, … until the only node is full. A refusal alone does not show that:
 /// one stands for a moment, and another group may be late in giving its reservation back.
 fn fill_memory(cluster: &Cluster, client: &mut Client, value: &[u8]) {

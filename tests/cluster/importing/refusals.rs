@@ -35,6 +35,23 @@ fn what_the_cluster_version_lacks_is_found_before_the_flush() {
 }
 
 #[test]
+fn expiring_fields_are_refused_by_version_4_before_the_flush() {
+    let (mut file, mut hash) = (Writer::new(Vec::new()), Collection::new(Type::Hash));
+    hash.push_until(b"field", b"value", 1 << 43);
+    file.collection(b"hash", &hash, None).expect("room");
+    let file = file.finish().expect("room");
+    for (version, is_refused) in [(4, true), (5, false)] {
+        let flag = format!("--cluster-version-max={version}");
+        let cluster = testbed().start_with(Shape { nodes: 1, smp: 1 }, &[&flag]);
+        let mut client = connect(&cluster);
+        client.put(b"string", b"old").unwrap();
+        let report = import(&cluster, &file, &["--flush"]);
+        assert_eq!(report["error"].is_string(), is_refused, "{report}");
+        assert_eq!(client.get(b"string").unwrap().value.is_some(), is_refused, "{report}");
+    }
+}
+
+#[test]
 fn missing_rights_are_found_before_the_flush() {
     let (cluster, mut redis) = start_for_redis();
     redis.ask("SET string old");
