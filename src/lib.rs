@@ -39,10 +39,13 @@ pub use {sunstar_client as client, sunstar_merge as merge, sunstar_raft as raft}
 // Rustdoc reads these crates from their source. It would spell out every `Self` and type alias of a re-exported
 // crate, and would not test its examples.
 #[cfg(doc)]
+#[path = "client/lib.rs"]
 pub mod client;
 #[cfg(doc)]
+#[path = "merge/lib.rs"]
 pub mod merge;
 #[cfg(doc)]
+#[path = "raft/lib.rs"]
 pub mod raft;
 // There the client's `crate::` is this crate.
 #[cfg(doc)]

@@ -16,6 +16,8 @@ const ARROWS: &[(&str, &[&str])] = &[
         &[
             "tls",
             "acl",
+            "admin",
+            "cli",
             "backup",
             "metrics",
             "rdb",
@@ -91,7 +93,7 @@ const RESTRICTIONS: &[Restriction] = &[
     Restriction {
         prefixes: &["unsafe"],
         harmless: &[],
-        allowed: &["io", "raft_server/io/tcp/socket.rs", "lua/binding"],
+        allowed: &["io", "admin/server.rs", "raft_server/io/tcp/socket.rs", "lua/binding"],
         reason: "only the interfaces of the kernel and of Lua need it",
     },
     Restriction {
@@ -99,7 +101,9 @@ const RESTRICTIONS: &[Restriction] = &[
         harmless: &["std::net::SocketAddr", "std::net::IpAddr", "std::net::Ipv4Addr"],
         allowed: &[
             "io",
+            "admin",
             "server",
+            "cli",
             "tls/pem.rs",
             "raft_server/io",
             // The drivers under the pure client core, and the engine that runs many of them.
@@ -113,6 +117,7 @@ const RESTRICTIONS: &[Restriction] = &[
         harmless: &[],
         allowed: &[
             "io",
+            "admin",
             "server",
             "client/drivers/clock.rs",
             "client/drivers/blocking",
@@ -126,7 +131,9 @@ const RESTRICTIONS: &[Restriction] = &[
         harmless: &["std::sync::Arc", "std::sync::LazyLock"],
         allowed: &[
             "io",
+            "admin",
             "server",
+            "cli",
             "load",
             "raft_server/io",
             // Calls from other threads.
@@ -266,6 +273,6 @@ fn cargo_test_runs_the_unit_tests_of_every_crate_once() {
     let list = |start| workspace.split_once(start).unwrap().1.split(']').next().unwrap().split('"');
     for member in list("\nmembers = [").filter(|it| it.starts_with("src/")) {
         let is_default = list("\ndefault-members = [").any(|it| it == member);
-        assert_ne!(is_default, units.contains(&format!("/{member}/mod.rs")), "{member}");
+        assert_ne!(is_default, units.contains(&format!("/{member}/lib.rs")), "{member}");
     }
 }

@@ -30,7 +30,7 @@ impl SourceFile {
     }
 
     /// How many names at the front of [`Self::module`] are the folder of the file's crate: 0 in the crate `sunstar`, 1
-    /// in `src/raft`, 2 in `src/admin`.
+    /// in `src/raft`, 2 in `src/server/ctl`.
     pub(crate) fn crate_depth(&self) -> usize {
         let mut folders = Path::new(&self.path).ancestors().skip(1);
         let root = folders.find(|folder| repository().join(folder).join("Cargo.toml").exists());
@@ -38,7 +38,7 @@ impl SourceFile {
     }
 }
 
-/// The folder below `src` of the crate that code calls `name`: `["io", "admin"]` for `sunstar_admin`.
+/// The folder below `src` of the crate that code calls `name`: `["server", "ctl"]` for `sunstar_ctl`.
 pub(crate) fn folder_of_crate(name: &str) -> Option<Vec<String>> {
     let name = name.strip_prefix("sunstar_")?.replace('_', "-");
     let entry = format!("\nsunstar-{name} = {{ path = \"src/");

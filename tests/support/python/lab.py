@@ -1,4 +1,4 @@
-"""Waits and a minimal Redis client, for the Python checks in tools/."""
+"""Waits and a minimal Redis client, for the Python checks in tests/system."""
 
 import contextlib
 import json

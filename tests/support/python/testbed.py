@@ -1,4 +1,4 @@
-"""The testbed (tests/support/testbed) for the Python checks in tools/.
+"""The testbed (tests/support/testbed) for the Python checks in tests/system.
 
 The program `sunstar-testbed` lays out, starts, kills and waits for the nodes; this module only sends it requests.
 """
@@ -22,7 +22,7 @@ from typing import Any, Self
 from lab import CLIENT_PORT, REDIS_PORT, Client, check, get, is_running, run, wait_for
 
 # Removed from the environment, because a server warns of variables named SUNSTAR_… that it does not know.
-TESTBED = os.environ.pop("SUNSTAR_TESTBED", "") or str(Path(__file__).parents[1] / "target/debug/sunstar-testbed")
+TESTBED = os.environ.pop("SUNSTAR_TESTBED", "") or str(Path(__file__).parents[3] / "target/debug/sunstar-testbed")
 
 # Unwinding stops the programs of every scope and removes their files.
 signal.signal(signal.SIGTERM, signal.default_int_handler)

@@ -16,13 +16,13 @@ import tempfile
 import time
 import urllib.parse
 
-sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "support/python"))
 
 from lab import PATIENCE_S, check, is_running, wait_for
 from nodes import BackupCluster, attempt, running, succeed
 
 SILENT = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-MANUAL = pathlib.Path(__file__).resolve().parents[2] / "docs" / "backup.md"
+MANUAL = pathlib.Path(__file__).resolve().parents[3] / "docs" / "backup.md"
 
 
 def source_cluster(options):

@@ -12,7 +12,7 @@ import random
 import sys
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[1]))
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 
 from lab import Client, RedisError, check, program
 from testbed import Cluster

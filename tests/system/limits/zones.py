@@ -19,7 +19,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[1]))
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 
 from lab import CLIENT_PORT, PEER_PORT, Client, RedisError, check, program, run, wait_for
 from testbed import TESTBED, Cluster, Node

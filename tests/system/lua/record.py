@@ -8,7 +8,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-CASES = Path(__file__).resolve().parents[2] / "src/lua/tests/redis.txt"
+CASES = Path(__file__).resolve().parents[3] / "src/lua/tests/redis.txt"
 # The host in src/lua/tests/mod.rs answers as if it had this data.
 DATA = ["HSET hash f v", "SADD set m", "ZADD zset 1.5 a 2 b", "XADD s 1-1 f v"]
 KEYS_AND_ARGS = ["1", "key", "one", "2"]

@@ -12,7 +12,7 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[1]))
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 
 from lab import RedisError, check, wait_for
 from run import DAY_MS, EXPIRY_TOLERANCE_MS, collection, exported, fence, random_writes, write_until_fenced

@@ -9,7 +9,7 @@ from pathlib import Path
 from lab import check, get, program, run, wait_for
 from testbed import Cluster, Scope
 
-HERE = Path(__file__).parent
+HERE = Path(__file__).resolve().parents[3] / "tools/monitoring"
 ALERTS = (HERE / "alerts.yml").read_text()
 
 

@@ -14,7 +14,7 @@ from prometheus import Prometheus, alert_of
 
 HEAD = """# What Sunstar says when something is wrong
 
-Written by `tests/system/monitoring/run.py troubles --report`; see [Testing](../../docs/contributing/testing.md#monitoring) for the method.
+Written by `tests/system/monitoring/run.py troubles --report`; see [Testing](../../../docs/contributing/testing.md#monitoring) for the method.
 {summary}.
 
 The page and `ctl health` asked n1, and `/health` asked the node that reports the problem. The table quotes only the expected

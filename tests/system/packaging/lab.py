@@ -8,7 +8,7 @@ import sys
 import time
 from pathlib import Path
 
-PACKAGING = Path(__file__).resolve().parents[1]
+PACKAGING = Path(__file__).resolve().parents[3] / "tools/packaging"
 ROOT = PACKAGING.parents[1]
 # Debian systems are bootstrapped once and kept here. Delete it for fresh ones.
 CACHE = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "packaging"

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import redis
 
-sys.path.append(str(Path(__file__).resolve().parents[1]))
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 
 import lab
 import testbed

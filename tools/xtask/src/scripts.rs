@@ -125,10 +125,10 @@ fn language(path: &str, content: &[u8]) -> Option<Language> {
     })
 }
 
+/// Judges by the file's name alone, so that the drivers and helpers under `tests` are type-checked too.
 fn is_test(path: &str) -> bool {
-    let mut parts = path.rsplit('/');
-    let is_named_so = |name: &str| name.starts_with("test_") || name.ends_with("_check.py");
-    parts.next().is_some_and(is_named_so) || parts.any(|folder| folder == "tests")
+    let name = path.rsplit('/').next().unwrap_or(path);
+    name.starts_with("test_") || name.ends_with("_check.py")
 }
 
 #[cfg(test)]
@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn only_tests_go_without_types() {
-        assert!(is_test("tests/system/packaging/pods.py"));
+        assert!(is_test("tests/system/test_pods.py"));
         assert!(is_test("tests/system/clients/frameworks/rq_check.py"));
         assert!(!is_test("tests/system/limits/memory.py"));
         assert!(!is_test("tools/contests/tests.py"));

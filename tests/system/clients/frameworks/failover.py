@@ -11,7 +11,7 @@ import sys
 import time
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[2]))
+sys.path.append(str(Path(__file__).resolve().parents[3] / "support/python"))
 
 from lab import REDIS_PORT, check, is_running, program, wait_for
 from run import install
@@ -24,7 +24,7 @@ BOUND_S = 5
 def start(cluster: Cluster, path: Path, python: Path, password: str = "") -> Process:
     sentinels = " ".join(f"{node.host}:{REDIS_PORT}" for node in cluster.nodes)
     environment = os.environ | {"SENTINELS": sentinels, "PASSWORD": password, "PYTHONDONTWRITEBYTECODE": "1",
-                                "NODE_PATH": str(python.parents[1] / "node_modules")}
+                                "NODE_PATH": str(python.parents[2] / "node_modules")}
     command = [python if path.suffix == ".py" else program({".js": "node", ".rb": "ruby"}[path.suffix]), path]
     with (cluster.folder / f"{path.name}.out").open("w") as output:
         return cluster.spawn(path.name, command, stdout=output, env=environment)
@@ -47,7 +47,7 @@ def await_rounds(processes: list[Process]) -> dict[str, float]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("sunstar", type=program, help="the server program")
-    parser.add_argument("--libraries", type=Path, default=HERE.parents[2] / "target/frameworks",
+    parser.add_argument("--libraries", type=Path, default=HERE.parents[3] / "target/frameworks",
                         help="where to install them")
     options = parser.parse_args()
     python = install(options.libraries.resolve())

@@ -13,7 +13,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[2]))
+sys.path.append(str(Path(__file__).resolve().parents[3] / "support/python"))
 
 from failover import HERE, await_rounds, start
 from lab import CLIENT_PORT, PEER_PORT, Client, check, program, run, wait_for
@@ -70,7 +70,7 @@ def trial(sunstar: str, python: Path, password: str) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("sunstar", type=program, help="the server program")
-    parser.add_argument("--libraries", type=Path, default=HERE.parents[2] / "target/frameworks",
+    parser.add_argument("--libraries", type=Path, default=HERE.parents[3] / "target/frameworks",
                         help="where to install them")
     parser.add_argument("--python", type=Path, help=argparse.SUPPRESS)
     options = parser.parse_args()

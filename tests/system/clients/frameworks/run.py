@@ -17,13 +17,13 @@ import sys
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-sys.path.append(str(HERE.parents[1]))
+sys.path.append(str(HERE.parents[2] / "support/python"))
 
 from lab import REDIS_PORT, check, is_running, program, run, wait_for
 from testbed import Cluster
 
 PROGRAMS = sorted(it.name for it in HERE.glob("*_check.*"))
-MANUAL = HERE.parents[2] / "docs/redis.md"
+MANUAL = HERE.parents[3] / "docs/redis.md"
 # How each program's row of the table begins, without the version.
 ROWS = {"bullmq_check.js": "BullMQ", "celery_check.py": "Celery", "channels_check.py": "Channels",
         "define_command_check.js": "ioredis", "django_check.py": "Django", "dramatiq_check.py": "Dramatiq",
@@ -76,7 +76,7 @@ class Framework:
         self.name, self.output = name, cluster.folder / f"{name}.out"
         environment = os.environ | {"REDIS_URL": f"redis://{cluster[2].host}:{REDIS_PORT}/{database}",
                                     "GROUPS": str(groups), "PYTHONDONTWRITEBYTECODE": "1",
-                                    "NODE_PATH": str(python.parents[1] / "node_modules")}
+                                    "NODE_PATH": str(python.parents[2] / "node_modules")}
         with self.output.open("w") as output:
             self.process = cluster.spawn(name, [python if name.endswith(".py") else program("node"), HERE / name],
                                          stdout=output, env=environment)
@@ -170,7 +170,7 @@ def main():
     parser.add_argument("--only", nargs="+", choices=PROGRAMS, default=PROGRAMS)
     parser.add_argument("--groups", nargs="+", type=int, choices=[1, 3], default=[1, 3], help="one trial for each number")
     parser.add_argument("--atomic", action="store_true", help="three groups with the default --resp-cross-group, not split")
-    parser.add_argument("--libraries", type=Path, default=HERE.parents[2] / "target/frameworks",
+    parser.add_argument("--libraries", type=Path, default=HERE.parents[3] / "target/frameworks",
                         help="where to install them")
     options = parser.parse_args()
     python = install(options.libraries.resolve())

@@ -11,7 +11,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[2]))
+sys.path.append(str(Path(__file__).resolve().parents[3] / "support/python"))
 
 from lab import PATIENCE_S, REDIS_PORT, check, program, wait_for
 from run import install
@@ -27,7 +27,7 @@ def rate(cluster: Cluster, name: str, database: int, python: Path, seconds: floa
     """Jobs or messages a second."""
     environment = os.environ | {"REDIS_URL": f"redis://{cluster[1].host}:{REDIS_PORT}/{database}", "GROUPS": "1",
                                 "TIMED_SECONDS": str(seconds), "PYTHONDONTWRITEBYTECODE": "1",
-                                "NODE_PATH": str(python.parents[1] / "node_modules")}
+                                "NODE_PATH": str(python.parents[2] / "node_modules")}
     interpreter = python if name.endswith(".py") else program("node")
     process = cluster.spawn(name, [interpreter, HERE / name], stdout=subprocess.PIPE, env=environment)
     output, _ = process.communicate(timeout=seconds + PATIENCE_S)
@@ -40,7 +40,7 @@ def main() -> None:
     parser.add_argument("sunstar", type=program, help="the server program")
     parser.add_argument("--only", nargs="+", choices=list(PROGRAMS), default=list(PROGRAMS))
     parser.add_argument("--seconds", type=float, default=4, help="of each turn; a program has two on each cluster")
-    parser.add_argument("--libraries", type=Path, default=HERE.parents[2] / "target/frameworks",
+    parser.add_argument("--libraries", type=Path, default=HERE.parents[3] / "target/frameworks",
                         help="where to install them")
     options = parser.parse_args()
     python = install(options.libraries.resolve())

@@ -157,7 +157,7 @@ mod tests {
             include_str!("../ioredis/check.js"),
             include_str!("../node-redis/check.js"),
         ];
-        let blocks = include_str!("../../../docs/recipes.md").split("```").skip(1).step_by(2);
+        let blocks = include_str!("../../../../docs/recipes.md").split("```").skip(1).step_by(2);
         let recipes: Vec<&str> = blocks
             .filter_map(|block| block.split_once('\n'))
             .filter(|(language, _)| ["python", "js"].contains(language))

@@ -128,7 +128,7 @@ fn check_protected_mode(plain: &Terminal, program: &Path, directory: &Path) -> i
     Ok(())
 }
 
-const MANUAL: &str = include_str!("../../../docs/security.md");
+const MANUAL: &str = include_str!("../../../../docs/security.md");
 
 /// An address of the namespace's only interface, from the range for documentation. A node takes it for another host.
 const OUTSIDE: &str = "192.0.2.1";

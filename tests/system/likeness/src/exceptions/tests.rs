@@ -48,7 +48,7 @@ fn error(bytes: &[u8]) -> String {
 
 #[test]
 fn the_manual_lists_every_exception() {
-    let page = include_str!("../../../../docs/redis.md");
+    let page = include_str!("../../../../../docs/redis.md");
     let rows = page.lines().skip_while(|line| !line.starts_with("| Exception |")).skip(2);
     let name = |row: &str| row.split('|').nth(1).unwrap().replace([' ', '`'], "").to_lowercase();
     let listed: Vec<_> = rows.take_while(|line| line.starts_with('|')).map(name).collect();
