@@ -45,8 +45,10 @@ fn double_quoted<'a>(mut rest: &'a [u8], text: &mut Vec<u8>) -> Option<&'a [u8]>
         rest = match *rest {
             [] => return None,
             [b'"', ..] => return Some(&rest[1..]),
-            [b'\\', b'x', high, low, ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => {
-                text.push(hex(high) << 4 | hex(low));
+            [b'\\', b'x', high, low, ..]
+                if let Ok(&[byte]) = base16ct::mixed::decode([high, low], &mut [0]) =>
+            {
+                text.push(byte);
                 &rest[4..]
             }
             [b'\\', escaped, ..] => {
@@ -88,12 +90,4 @@ fn single_quoted<'a>(mut rest: &'a [u8], text: &mut Vec<u8>) -> Option<&'a [u8]>
 /// As C's `isspace`.
 const fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | 0x0b | 0x0c)
-}
-
-const fn hex(digit: u8) -> u8 {
-    match digit {
-        b'0'..=b'9' => digit - b'0',
-        b'a'..=b'f' => digit - b'a' + 10,
-        _ => digit - b'A' + 10,
-    }
 }

@@ -201,8 +201,9 @@ impl<'a> Parser<'a, '_> {
 
     fn code_unit(&self, at: usize) -> Option<u16> {
         let digits = self.text.get(at..at + 6)?.strip_prefix(b"\\u")?;
-        let add = |sum, &digit| Some(16 * sum + char::from(digit).to_digit(16)?);
-        digits.iter().try_fold(0_u32, add)?.try_into().ok()
+        let mut unit = [0; 2];
+        base16ct::mixed::decode(digits, &mut unit).ok()?;
+        Some(u16::from_be_bytes(unit))
     }
 
     fn peek(&self, ahead: usize) -> u8 {
