@@ -5,6 +5,10 @@
 //! CROSS GROUPED …    a step for all of a transaction's slots in one group
 //! LOCKS verb …       a call of the lock table
 //! RUNS, EACH, READS  what may precede the client's call within a step
+//! SERVE id …         a pop that also serves other blocked clients
+//! SOURCES list …     a call with the scripts that it needs
+//! UNTOUCHED …        a read that eviction does not count as a use of its keys
+//! ONCE, BLOCK        a command that runs at most once, or that may wait for an element
 //! ```
 //!
 //! Decoding borrows the arguments and allocates nothing. It checks only their shape: whether a group's cluster version knows
@@ -15,9 +19,12 @@
 mod tests;
 
 use sunstar_base::Slot;
+use sunstar_base::eviction::UNTOUCHED;
+use sunstar_base::sources::SOURCES;
 
 use crate::dating::Terms;
 use crate::encoding::{take_argument, take_slot, take_word};
+use crate::guests::SERVE;
 use crate::locks::{LOCKS, Verb};
 use crate::reads::READS;
 use crate::step::{CROSS, EACH, GROUPED, RUNS, Step};
@@ -39,6 +46,23 @@ pub enum Envelope<'a> {
     Each(Words<'a>),
     /// `READS call…`: a call whose reply is followed by the keys that its scripts have read.
     Reads(Words<'a>),
+    /// `SERVE id call…`: a blocked client's ID and its pop, which also serves the clients queued behind it.
+    Serve(&'a [u8], Words<'a>),
+    /// `SOURCES list call…`: the encoded list of scripts that a call needs, and the call.
+    Sources(&'a [u8], Words<'a>),
+    /// `UNTOUCHED call…`: a read that eviction does not count as a use of its keys.
+    Untouched(Words<'a>),
+    /// `ONCE key token sequence call…`: a call that runs at most once.
+    Once(Words<'a>),
+    /// `BLOCK step id call…`: starts, renews or ends the wait of a blocking command.
+    Block {
+        /// The action, such as `START` or `CANCEL`.
+        step: &'a [u8],
+        /// The ID of the blocked client.
+        id: &'a [u8],
+        /// The blocking command. For `JOIN`, the client's place in the queue precedes it.
+        call: Words<'a>,
+    },
 }
 
 /// A [`Step`] with its arguments.
@@ -194,6 +218,11 @@ impl<'a> Envelope<'a> {
             [RUNS, firsts, call @ ..] if !call.is_empty() => Self::Ranges(firsts, call),
             [EACH, calls @ ..] => Self::Each(calls),
             [READS, call @ ..] if !call.is_empty() => Self::Reads(call),
+            [SERVE, id, call @ ..] => Self::Serve(id, call),
+            [SOURCES, list, call @ ..] => Self::Sources(list, call),
+            [UNTOUCHED, call @ ..] if !call.is_empty() => Self::Untouched(call),
+            [b"ONCE", _, _, _, call @ ..] => Self::Once(call),
+            [b"BLOCK", step, id, call @ ..] => Self::Block { step, id, call },
             _ => return None,
         })
     }
@@ -204,6 +233,7 @@ impl<'a> Envelope<'a> {
         match *self {
             Self::Ranges(_, call)
             | Self::Reads(call)
+            | Self::Once(call)
             | Self::Step(Local(call) | Peek(call) | Age(call) | Within { call, .. }) => Some(call),
             _ => None,
         }
@@ -365,6 +395,11 @@ pub fn is_provisional_read(call: &[u8]) -> bool {
 /// The ID that a call of `BLOCK` or `LOCKS` gives its waiting client, whatever the call asks for.
 pub const fn waiter_id<'a>(args: &[&'a [u8]]) -> Option<&'a [u8]> {
     if let [b"BLOCK" | LOCKS, _, id, ..] = *args { Some(id) } else { None }
+}
+
+/// Returns the call inside a `ONCE` envelope, or `args` if there is no such envelope.
+pub fn without_once(args: Words<'_>) -> Words<'_> {
+    if let Some(Envelope::Once(call)) = Envelope::read(args) { call } else { args }
 }
 
 fn number(mut argument: &[u8]) -> Option<u64> {

@@ -4,7 +4,7 @@ use sunstar_base::Slot;
 use sunstar_base::scope::{Scope, unscoped};
 use sunstar_commands::{Command, Flags, Id};
 use sunstar_txn::ReadKeys;
-use sunstar_txn::envelope::{Envelope, Words};
+use sunstar_txn::envelope::{Envelope, Words, without_once};
 
 use super::arguments::Args;
 use super::failure::{Outcome, unknown_command};
@@ -58,8 +58,10 @@ impl<'a> Call<'a> {
 
     /// Whether a command may wait for an element, alone or inside `ONCE`.
     pub(crate) fn blocks(self, space: &Keyspace<'_>) -> bool {
-        let command = match (self.id(), self.args) {
-            (Some(Id::CALL_ONCE), [_, _, _, _, name, ..]) => Command::of_call(name),
+        let command = match self.id() {
+            Some(Id::CALL_ONCE) if let [name, ..] = without_once(self.args) => {
+                Command::of_call(name)
+            }
             _ => self.command,
         };
         command.is_some_and(|it| it.has(Flags::BLOCKING) && space.knows(it))

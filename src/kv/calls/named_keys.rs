@@ -6,7 +6,7 @@ use sunstar_base::{Slot, sources};
 use sunstar_commands::{Command, Id};
 use sunstar_store::indexes::{KeyLock, LockMode};
 use sunstar_store::table::{Located, Name};
-use sunstar_txn::envelope::Envelope;
+use sunstar_txn::envelope::{Envelope, Words, without_once};
 
 use super::arguments::{Args, split_exec};
 use super::words::Arguments;
@@ -36,7 +36,7 @@ pub fn named_keys(call: &[u8], locks: &mut Vec<KeyLock>) -> bool {
     is_complete
 }
 
-pub(crate) fn of_command(mut all: &[&[u8]], locks: &mut Vec<KeyLock>) -> bool {
+pub(crate) fn of_command(mut all: Words<'_>, locks: &mut Vec<KeyLock>) -> bool {
     loop {
         all = unscoped(all);
         let Some(command) = Command::executed_for(all).filter(|it| it.accepts(all.len())) else {
@@ -47,7 +47,7 @@ pub(crate) fn of_command(mut all: &[&[u8]], locks: &mut Vec<KeyLock>) -> bool {
             Args { command, all }.keys().map(|key| KeyLock::of_key(Located::of_key(key), mode)),
         );
         match command.id {
-            Id::CALL_ONCE => all = &all[4..],
+            Id::CALL_ONCE => all = without_once(all),
             id => return id.is_keyed() && !matches!(id, Id::SORT | Id::SORT_RO),
         }
     }
@@ -68,7 +68,6 @@ fn visit_nested(args: &[&[u8]], depth_left: u32, visit: &mut impl FnMut(&[u8])) 
         }
         (_, []) => return,
         (_, [b"EXEC", rest @ ..]) => split_exec(rest).unwrap_or_default().1,
-        (_, [b"ONCE", _, _, _, call @ ..]) => return visit_nested(call, depth_left, visit),
         _ => {
             let command = Command::executed_for(all).filter(|it| it.accepts(all.len()));
             return command

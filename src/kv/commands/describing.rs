@@ -2,13 +2,12 @@
 
 use sunstar_base::call::arguments_of;
 use sunstar_base::scope::Scope;
-use sunstar_base::sources::SOURCES;
 use sunstar_base::stage::STAGE;
 use sunstar_commands::{Command, Id};
 use sunstar_txn::GROUPED;
 use sunstar_txn::encoding::take_argument;
 use sunstar_txn::envelope::{Envelope, StepCall};
-use sunstar_txn::guests::{JOIN, SERVE};
+use sunstar_txn::guests::JOIN;
 
 use crate::api::command::Operation;
 use crate::calls::Args;
@@ -44,18 +43,10 @@ fn describe_each<'a>(calls: impl Iterator<Item = &'a [u8]>, depth: u32) -> Strin
 /// Looks through what gateways wrap around a client's command.
 fn describe_call(args: &[&[u8]], depth: u32) -> String {
     let (scope, all) = Scope::default().enter(args);
-    let inner = |call| describe_call(call, depth + 1);
     let what = match all {
         _ if depth > DEPTH_MAX => "...".to_owned(),
         [] => "a malformed call".to_owned(),
         _ if let Some(envelope) = Envelope::read(all) => describe_envelope(&envelope, all, depth),
-        [SOURCES | SERVE, _, call @ ..]
-        | [b"BLOCK", b"START", _, call @ ..]
-        | [b"BLOCK", JOIN, _, _, call @ ..] => inner(call),
-        [b"ONCE", _, _, _, call @ ..] => format!("ONCE {}", inner(call)),
-        [b"BLOCK", step, _, call @ ..] if *step != b"PUSH" => {
-            format!("BLOCK {}: {}", shown(step), inner(call))
-        }
         [name @ (STAGE | b"BLOCK"), step, ..] => format!("{} {}", shown(name), shown(step)),
         [b"EXEC", rest @ ..] => {
             let calls = split_exec(rest).unwrap_or_default().1.iter();
@@ -68,10 +59,20 @@ fn describe_call(args: &[&[u8]], depth: u32) -> String {
 
 /// Describes an envelope. `all`: the arguments that it was decoded from.
 fn describe_envelope(envelope: &Envelope<'_>, all: &[&[u8]], depth: u32) -> String {
+    let inner = |call| describe_call(call, depth + 1);
     let content = match *envelope {
-        _ if let Some(call) = envelope.wrapped_call() => return describe_call(call, depth + 1),
+        Envelope::Once(call) => return format!("ONCE {}", inner(call)),
+        _ if let Some(call) = envelope.wrapped_call() => return inner(call),
+        Envelope::Sources(_, call)
+        | Envelope::Serve(_, call)
+        | Envelope::Block { step: b"START", call, .. }
+        | Envelope::Block { step: JOIN, call: [_, call @ ..], .. } => return inner(call),
+        Envelope::Block { step: b"PUSH", .. } => return "BLOCK PUSH".to_owned(),
+        Envelope::Block { step, call, .. } => {
+            return format!("BLOCK {}: {}", shown(step), inner(call));
+        }
         Envelope::Each(calls) => return describe_each(calls.iter().copied(), depth),
-        Envelope::Step(StepCall::Try { call, .. }) => describe_call(call, depth + 1),
+        Envelope::Step(StepCall::Try { call, .. }) => inner(call),
         Envelope::Step(StepCall::Hold(_, requests, _)) => describe_all(requests),
         Envelope::Step(
             StepCall::Prepare(header, body, _) | StepCall::Commit { header, body, .. },

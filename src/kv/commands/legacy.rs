@@ -10,9 +10,12 @@ use sunstar_txn::envelope::{Envelope, StepCall};
 /// calls are accepted when memory is full.
 pub fn only_shrinks(call: &[u8]) -> bool {
     let args = arguments_of(call).unwrap_or_default();
-    let args = unscoped(match (Envelope::read(&args), &args[..]) {
-        (Some(Envelope::Step(StepCall::Within { call, .. })), _)
-        | (_, [b"BLOCK", b"START", _, call @ ..] | call) => call,
+    let args = unscoped(match Envelope::read(&args) {
+        Some(
+            Envelope::Step(StepCall::Within { call, .. })
+            | Envelope::Block { step: b"START", call, .. },
+        ) => call,
+        _ => &args,
     });
     match args {
         _ if let Some(Envelope::Step(step)) = Envelope::read(args) => {

@@ -8,6 +8,7 @@ use sunstar_base::scope::unscoped;
 use sunstar_commands::grants::Grants;
 use sunstar_commands::rights::{Denial, Need, denial_of_pattern};
 use sunstar_commands::{Command, Flags, Id};
+use sunstar_txn::envelope::Envelope;
 
 use crate::protocol::INNER;
 
@@ -83,10 +84,10 @@ pub(crate) fn check(
 
 /// Checks a call as groups execute it (`schema/values.md`). One that stands for no Redis command is rejected.
 pub(super) fn check_call(user: &User, args: &[&[u8]]) -> Result<(), Violation> {
-    if let [b"BLOCK", _, _, name, ..] = *args
+    if let Some(Envelope::Block { call: call @ &[name, ..], .. }) = Envelope::read(args)
         && name != b"BLOCK"
     {
-        return check_call(user, &args[3..]);
+        return check_call(user, call);
     }
     let called = match Command::executed_for(args) {
         Some(call) if call.id == Id::CALL_EXEC => return check_transaction(user, args),

@@ -6,10 +6,11 @@ use sunstar_base::signal::Signal;
 use sunstar_base::{Micros, Slot};
 use sunstar_client::{Applied, Outcome, Rejection};
 use sunstar_commands::{Command, Id};
+use sunstar_txn::envelope::without_once;
 use sunstar_txn::guests::JOIN;
 use sunstar_wire::resp::{Protocol, Writer};
 
-use crate::protocol::{INNER, STOPPING, Shared};
+use crate::protocol::{STOPPING, Shared};
 
 /// How long past its own timeout a command waits for a majority.
 pub(crate) const OUTAGE_MAX: Micros = Micros::from_secs(30);
@@ -106,10 +107,8 @@ impl Wait {
     /// The command's own timeout; `None` if it waits for ever.
     pub(crate) fn timeout(&self) -> Option<Micros> {
         let call = arguments_of(&self.command)?;
-        let id_of = |args: &[&[u8]]| Command::of_call(args.first()?).map(|it| it.id);
-        let args = unscoped(&call);
-        let args = if id_of(args)? == Id::CALL_ONCE { args.get(INNER..)? } else { args };
-        let (text, unit) = match id_of(args)? {
+        let args = without_once(unscoped(&call));
+        let (text, unit) = match Command::of_call(args.first()?)?.id {
             Id::BLMPOP | Id::BZMPOP => (args.get(1)?, 1e6),
             Id::XREAD | Id::XREADGROUP => {
                 (&args.windows(2).find(|it| it[0].eq_ignore_ascii_case(b"BLOCK"))?[1], 1e3)

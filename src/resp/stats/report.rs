@@ -6,10 +6,10 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use sunstar_base::call::arguments_of;
 use sunstar_base::scope::unscoped;
 use sunstar_commands::{Command, Id};
+use sunstar_txn::envelope::without_once;
 
 use super::counters::Statistics;
 use crate::node::NodeFigures;
-use crate::protocol::INNER;
 
 /// The counts of client tracking, for `INFO`.
 #[derive(Clone, Copy, Debug, Default)]
@@ -93,14 +93,9 @@ impl BlockingCounts {
     /// Adds the keys of the blocking `call` of a client in this database.
     pub(crate) fn count(&mut self, database: u8, call: &[u8]) {
         let args = arguments_of(call).unwrap_or_default();
-        let command_of = |args: &[&[u8]]| Command::of_call(args.first()?);
-        let args = match unscoped(&args) {
-            args if command_of(args).is_some_and(|it| it.id == Id::CALL_ONCE) => {
-                args.get(INNER..).unwrap_or_default()
-            }
-            args => args,
-        };
-        let Some(command) = command_of(args).filter(|it| it.accepts(args.len())) else { return };
+        let args = without_once(unscoped(&args));
+        let command = args.first().and_then(|name| Command::of_call(name));
+        let Some(command) = command.filter(|it| it.accepts(args.len())) else { return };
         // The destination of a move is not waited for.
         let count = if matches!(command.id, Id::BLMOVE | Id::BRPOPLPUSH) { 1 } else { usize::MAX };
         for at in command.keys.iter().flat_map(|it| it.find(args.len(), |at| args[at])).take(count)

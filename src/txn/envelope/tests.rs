@@ -155,6 +155,13 @@ fn a_malformed_call_is_no_ordinary_command() {
     let malformed = Envelope::Locks(LockCall::Malformed(Some(Verb::Leave)));
     assert_decodes(Verb::Leave.call(&[b"short"]), &[], malformed);
 
+    assert_decodes(call_of(["SERVE", "id"]), GET, Envelope::Serve(b"id", GET));
+    assert_decodes(call_of(["SOURCES", "list"]), GET, Envelope::Sources(b"list", GET));
+    assert_decodes(call_of(["UNTOUCHED"]), GET, Envelope::Untouched(GET));
+    assert_decodes(call_of(["ONCE", "k", "token", "1"]), GET, Envelope::Once(GET));
+    let block = Envelope::Block { step: b"START", id: b"id", call: GET };
+    assert_decodes(call_of(["BLOCK", "START", "id"]), GET, block);
+
     let ordinary: [Words<'_>; 4] = [GET, &[b"cross", b"LOCAL"], &[READS], &[RUNS, b"f"]];
     assert_eq!(ordinary.map(Envelope::read), [None; 4]);
 }

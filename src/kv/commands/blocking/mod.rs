@@ -61,8 +61,13 @@ const COPIES_MAX: i64 = 16 << 20;
 const GROWTH_MAX: u64 = 64 << 20;
 
 /// `BLOCK START|RENEW|CANCEL|RETURN|PUSH id command…` and `BLOCK JOIN id seat command…`.
-pub(super) fn block(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let (step, id, command) = (args[1], args[2], &args[3..]);
+pub(super) fn block(
+    space: &mut Keyspace<'_>,
+    step: &[u8],
+    id: &[u8],
+    command: &[&[u8]],
+    reply: &mut Reply,
+) -> Outcome {
     let may_return = space.rules().returns_elements();
     if step == b"PUSH" && may_return {
         return returns::push(space, command, reply);

@@ -8,7 +8,6 @@ use sunstar_store::table::records::{FENCE, decision_name};
 use sunstar_txn::dating::{SKEW_MAX_MS, Validity};
 use sunstar_txn::encoding::{bytes_of, slots_of, take_word};
 use sunstar_txn::envelope::{Envelope, Extent};
-use sunstar_txn::guests::SERVE;
 use sunstar_txn::{Answer, Keepers, NO_FENCE, SlotRanges, Transaction};
 
 use super::answers::{begin_committed, write_answer};
@@ -216,10 +215,8 @@ pub(crate) fn decide(
 pub(crate) fn run_call(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Reply) -> Outcome {
     match Envelope::read(call) {
         Some(Envelope::Each(calls)) => run_each(space, calls, reply),
-        _ if let [SERVE, id, pop @ ..] = call
-            && !pop.is_empty()
-            && space.remote.is_some()
-            && space.rules().serves_guests() =>
+        Some(Envelope::Serve(id, pop @ [_, ..]))
+            if space.remote.is_some() && space.rules().serves_guests() =>
         {
             serve_guests(space, (id, pop), reply)
         }

@@ -7,7 +7,6 @@ mod stage;
 mod staged_rights;
 
 use sunstar_base::Slot;
-use sunstar_base::eviction::UNTOUCHED;
 use sunstar_base::stage::{OPERATIONS, Owner, STAGE};
 use sunstar_txn::Step;
 use sunstar_txn::envelope::{Envelope, StepCall, Words};
@@ -95,7 +94,9 @@ fn answer_read(
     let mut space = Keyspace::read(state, run_command, slot, bounds);
     let mut reply = begin_reply(&mut space, owner, Vec::with_capacity(64));
     let mut arguments = Arguments::new();
-    let Some(args) = arguments.read(call) else { return conclude(&space, Err(MALFORMED), reply) };
+    let Some(mut args) = arguments.read(call) else {
+        return conclude(&space, Err(MALFORMED), reply);
+    };
     if args[0] == STAGE
         && let Some(piece) = stage::fetch(&space, args)
     {
@@ -111,15 +112,11 @@ fn answer_read(
     if named::is_missing(&space, call) {
         return (Status::WindowExceeded, Vec::new());
     }
-    let rest = args.strip_prefix(&[UNTOUCHED]);
-    space.touches = rest.is_none_or(<[_]>::is_empty);
-    let inner = named::enter(&mut space, rest.filter(|rest| !rest.is_empty()).unwrap_or(args));
-    let opened = inner.and_then(|inner| {
-        if inner.len() < args.len() {
-            envelope = Envelope::read(inner);
-        }
-        enter_pipeline(&mut space, inner, &mut envelope)
-    });
+    space.touches = !matches!(envelope, Some(Envelope::Untouched(_)));
+    if let Some(Envelope::Untouched(call)) = envelope {
+        (args, envelope) = (call, Envelope::read(call));
+    }
+    let opened = enter_envelopes(&mut space, args, &mut envelope);
     if state.tables.is_slot_locked(slot) && !is_planted(PlantedBug::HeldSlotRead) {
         return conclude(&space, Err(space.meet(Conflict::with_locked_slot(slot))), reply);
     }
@@ -159,13 +156,22 @@ fn answer_read(
     conclude_read(&space, outcome, reply)
 }
 
-/// Enters the pipeline's lock that an `IN` envelope names. Returns the call within, and leaves its envelope in `envelope`.
+/// Loads the scripts of a `SOURCES` envelope, and enters the pipeline lock that a `CROSS IN` envelope names. Returns the
+/// inner call, and leaves that call's envelope in `envelope`.
 #[inline]
-fn enter_pipeline<'a>(
+fn enter_envelopes<'a>(
     space: &mut Keyspace<'_>,
-    args: Words<'a>,
+    mut args: Words<'a>,
     envelope: &mut Option<Envelope<'a>>,
 ) -> Result<Words<'a>, Failure> {
+    // A staged call may have a list, so the reverse would let calls nest without end.
+    if let Some(Envelope::Sources(list, call @ [name, ..])) = *envelope
+        && *name != STAGE
+        && space.rules().keeps_scripts()
+    {
+        named::load_sources(space, list)?;
+        (args, *envelope) = (call, Envelope::read(call));
+    }
     match *envelope {
         Some(Envelope::Step(StepCall::Within { nonce, call })) if space.rules().has_holds() => {
             *envelope = Envelope::read(call);
@@ -183,9 +189,8 @@ fn begin_reply(space: &mut Keyspace<'_>, owner: Option<Owner>, buffer: Vec<u8>) 
 }
 
 fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let args = named::enter(space, args)?;
     let mut envelope = Envelope::read(args);
-    let args = enter_pipeline(space, args, &mut envelope)?;
+    let args = enter_envelopes(space, args, &mut envelope)?;
     // These calls have no rows in the table of commands, so that no other call can contain them.
     let rules = space.rules();
     let outcome = match (&envelope, args) {
@@ -200,8 +205,10 @@ fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Out
             Err(space.meet(Conflict::with_locked_slot(space.slot)))
         }
         (_, [OPERATIONS, ..]) if rules.has_long_values() => operations::run(space, args, reply),
-        (_, [b"BLOCK", _, _, _, ..]) if rules.has_blocking_commands() => {
-            let outcome = blocking::block(space, args, reply);
+        (Some(Envelope::Block { step, id, call: call @ [_, ..] }), _)
+            if rules.has_blocking_commands() =>
+        {
+            let outcome = blocking::block(space, step, id, call, reply);
             // Blocking commands only move elements, and one that is given back must not be refused.
             space.brings_data = false;
             if space.has_met_lock { Err(Failure::Locked) } else { outcome }

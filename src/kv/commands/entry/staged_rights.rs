@@ -6,6 +6,7 @@ use sunstar_commands::grants::Grants;
 use sunstar_commands::rights::command_of_operation;
 use sunstar_commands::{Command, Id};
 use sunstar_meter as meter;
+use sunstar_txn::envelope::Envelope;
 
 use crate::calls::arguments::split_exec;
 use crate::calls::failure::{Failure, fixed};
@@ -35,7 +36,7 @@ pub(super) fn check(grants: &[u8], args: &[&[u8]]) -> Outcome {
                 .iter()
                 .try_for_each(|call| rights.permit_keyed(&arguments_of(call).ok_or(DENIED)?))
         }
-        (Id::CALL_ONCE, [_, _, _, _, inner @ ..]) if !inner.is_empty() => {
+        (Id::CALL_ONCE, _) if let Some(Envelope::Once(inner @ [_, ..])) = Envelope::read(args) => {
             rights.permit(Id::ONCE.command(), args)?;
             rights.permit_keyed(inner)
         }

@@ -2,8 +2,7 @@
 
 use std::rc::Rc;
 
-use sunstar_base::sources::{self, Name, SOURCES};
-use sunstar_base::stage::STAGE;
+use sunstar_base::sources::{self, Name};
 
 use crate::calls::failure::{Failure, MALFORMED, fixed};
 use crate::calls::keyspace::Keyspace;
@@ -22,24 +21,8 @@ pub(crate) fn is_missing(space: &Keyspace<'_>, call: &[u8]) -> bool {
     })
 }
 
-/// Gives `space` the sources of a call that has a list, and returns the arguments behind that.
-#[inline]
-pub(crate) fn enter<'a, 'b>(
-    space: &mut Keyspace<'_>,
-    args: &'a [&'b [u8]],
-) -> Result<&'a [&'b [u8]], Failure> {
-    match args {
-        // A staged call may have a list, so the reverse would let calls nest without end.
-        [SOURCES, list, call @ ..]
-            if call.first().is_some_and(|name| *name != STAGE) && space.rules().keeps_scripts() =>
-        {
-            take(space, list).map(|()| call)
-        }
-        _ => Ok(args),
-    }
-}
-
-fn take(space: &mut Keyspace<'_>, list: &[u8]) -> Result<(), Failure> {
+/// Gives `space` the script sources that `list` names, and stores the new ones.
+pub(crate) fn load_sources(space: &mut Keyspace<'_>, list: &[u8]) -> Result<(), Failure> {
     let mut new = Vec::new();
     for (name, brought) in sources::read(list) {
         sunstar_meter::charge_bytes(20, brought.len());
