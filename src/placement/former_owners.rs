@@ -77,19 +77,18 @@ impl ShardMap {
 
 #[cfg(test)]
 mod tests {
-    use sunstar_base::{NodeId, SLOT_COUNT, WallTime};
+    use sunstar_base::{SLOT_COUNT, WallTime};
 
     use super::*;
-    use crate::{Command, HANDOVERS_KEPT, Handover, Master, NodeInfo, PlacementError};
+    use crate::gathering::tests::node;
+    use crate::{Command, HANDOVERS_KEPT, Handover, Master, PlacementError};
 
     const SLOT: Slot = Slot::new(7).expect("a slot");
     const OTHER: Slot = Slot::new(9_000).expect("a slot");
     const GROUPS: u32 = 4;
 
     fn master() -> Master {
-        let (client_address, peer_address) = ("host:1".to_owned(), "host:2".to_owned());
-        let node = NodeInfo { id: NodeId(1), client_address, peer_address };
-        Master::new(ShardMap::initial(vec![node], GROUPS).expect("valid"))
+        Master::new(ShardMap::initial(vec![node(1)], GROUPS).expect("valid"))
     }
 
     /// Nothing happens if it is there.

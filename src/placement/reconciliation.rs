@@ -172,16 +172,13 @@ impl std::fmt::Display for Losses {
 
 #[cfg(test)]
 mod tests {
-    use sunstar_base::NodeId;
 
     use super::*;
-    use crate::NodeInfo;
+    use crate::gathering::tests::node;
 
     /// Who keeps slot 7 when g2 and g3 have this of it, and whether it is doubted. Only g2 was recovered.
     fn keeper(copies: [Option<(Held, u64)>; 2]) -> (u32, bool) {
-        let (client_address, peer_address) = ("host:1".to_owned(), "host:2".to_owned());
-        let node = NodeInfo { id: NodeId(1), client_address, peer_address };
-        let map = ShardMap::initial(vec![node], 3).expect("valid");
+        let map = ShardMap::initial(vec![node(1)], 3).expect("valid");
         let inventory = |at: usize| {
             let holding = |(held, epoch)| Holding { first: 7, last: 7, held, epoch };
             let holdings = copies[at].map(holding).into_iter().collect();

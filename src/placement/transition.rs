@@ -36,16 +36,15 @@ impl Transition {
 
 #[cfg(test)]
 mod tests {
-    use sunstar_base::{NodeId, WallTime};
+    use sunstar_base::WallTime;
 
     use super::*;
-    use crate::{Command, Master, NodeInfo};
+    use crate::gathering::tests::node;
+    use crate::{Command, Master};
 
     #[test]
     fn what_one_group_gains_another_loses() {
-        let (client_address, peer_address) = ("host:1".to_owned(), "host:2".to_owned());
-        let node = NodeInfo { id: NodeId(1), client_address, peer_address };
-        let mut master = Master::new(ShardMap::initial(vec![node], 3).expect("valid"));
+        let mut master = Master::new(ShardMap::initial(vec![node(1)], 3).expect("valid"));
         let before = master.latest().clone();
         master
             .apply(&Command::Join { groups: 1, lanes: 1, incarnations: vec![] }, WallTime(0))

@@ -110,6 +110,13 @@ impl Door {
         }
     }
 
+    /// Returns a gateway on a cluster without faults, and one connected client.
+    fn with_client() -> (Self, ConnectionId) {
+        let mut door = Self::new(Faults::default());
+        let client = door.connect(1);
+        (door, client)
+    }
+
     fn connect(&mut self, client: u64) -> ConnectionId {
         let connection = ConnectionId(client);
         let address: SocketAddr = "127.0.0.1:5000".parse().expect("an address");
@@ -216,8 +223,7 @@ impl Door {
 
 #[test]
 fn commands_are_answered_in_order_whatever_they_are() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     let said = "PING\r\nSET k 41\r\nINCR k\r\nECHO hi\r\nGET k\r\nAPPEND k x\r\nINCR k\r\nGET none\r\nDEL k\r\nUNLINK k\r\nDECRBY n 5\r\nINCRBY n x\r\nGET\r\n";
     let heard = "+PONG\r\n+OK\r\n:42\r\n$2\r\nhi\r\n$2\r\n42\r\n:3\r\n-ERR value is not an integer or out of range\r\n$-1\r\n:1\r\n:0\r\n:-5\r\n-ERR value is not an integer or out of range\r\n-ERR wrong number of arguments for 'get' command\r\n";
     assert_eq!(door.say(client, said), heard);
@@ -232,8 +238,7 @@ fn commands_are_answered_in_order_whatever_they_are() {
 
 #[test]
 fn what_reads_and_what_writes_wait_for_each_other_on_one_slot_only() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     assert_eq!(door.say(client, "SET a 1\r\nSET b 2\r\nGET a\r\n"), "+OK\r\n+OK\r\n$1\r\n1\r\n");
     door.is_cut = true;
     let said = "SET a 3\r\nGET b\r\nSET c 4\r\nGET d\r\nGET a\r\nSET b 5\r\n";
@@ -246,8 +251,7 @@ fn what_reads_and_what_writes_wait_for_each_other_on_one_slot_only() {
 
 #[test]
 fn what_follows_a_command_under_way_waits_for_it_and_reads_see_writes() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     assert_eq!(door.say(client, "GET k\r\n"), "$-1\r\n");
     door.is_cut = true;
     assert_eq!(
@@ -263,8 +267,7 @@ fn what_follows_a_command_under_way_waits_for_it_and_reads_see_writes() {
 
 #[test]
 fn a_slot_that_another_node_leads_is_named_and_not_served() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     let slot = Slot::of_key(b"foo").number();
     assert_eq!(door.say(client, "SET foo 1\r\n"), "+OK\r\n");
     door.gateway.see(view(|group| Some(u64::from(group))));
@@ -288,8 +291,7 @@ fn a_slot_that_another_node_leads_is_named_and_not_served() {
 /// Libraries send what was `MOVED` again, and that alone: it would happen behind what was not.
 #[test]
 fn what_came_together_is_sent_on_together() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     door.gateway.see(view(|group| Some(u64::from(group))));
     assert_eq!(door.say(client, "SET hello 1\r\n"), "+OK\r\n", "it is led here");
     door.is_cut = true;
@@ -326,8 +328,7 @@ fn a_command_happens_once_although_replies_are_lost() {
 
 #[test]
 fn an_outcome_that_stays_unknown_is_called_so_and_the_connection_stays() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     assert_eq!(door.say(client, "SET k 1\r\n"), "+OK\r\n");
     door.is_cut = true;
     door.gateway.received(client, b"INCR k\r\nGET k\r\n", door.now);
@@ -344,8 +345,7 @@ fn an_outcome_that_stays_unknown_is_called_so_and_the_connection_stays() {
 
 #[test]
 fn what_is_no_command_is_answered_and_ends_the_connection() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     let heard = door.say(client, "SET k 1\r\n*1\r\n:5\r\nPING\r\n");
     assert_eq!(heard, "+OK\r\n-ERR Protocol error: expected '$', got ':'\r\n");
     assert_eq!(door.closed, [client]);
@@ -356,8 +356,7 @@ fn what_is_no_command_is_answered_and_ends_the_connection() {
 
 #[test]
 fn a_connection_that_is_ahead_is_not_read_and_is_read_again() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     door.say(client, "GET k\r\n");
     door.is_cut = true;
     let many = "SET k 1\r\n".repeat(20_000);
@@ -371,8 +370,7 @@ fn a_connection_that_is_ahead_is_not_read_and_is_read_again() {
 
 #[test]
 fn replies_that_nobody_wants_are_not_sent() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     let said = "CLIENT REPLY SKIP\r\nSET k 1\r\nGET k\r\nCLIENT REPLY OFF\r\nSET k 2\r\nPING\r\nCLIENT REPLY ON\r\nGET k\r\n";
     assert_eq!(door.say(client, said), "$1\r\n1\r\n+OK\r\n$1\r\n2\r\n");
 }
@@ -380,8 +378,7 @@ fn replies_that_nobody_wants_are_not_sent() {
 /// Libraries take a node for a replica that is told to be both.
 #[test]
 fn who_leads_anything_is_nobodys_replica() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     let members = |door: &mut Door| door.say(client, "CLUSTER SLOTS\r\n").matches("\nh").count();
     assert_eq!(members(&mut door), 7, "node 1 leads all three groups, the others none");
     door.gateway.see(view(|group| Some(u64::from(group))));
@@ -391,8 +388,7 @@ fn who_leads_anything_is_nobodys_replica() {
 /// After its `MOVED`, redis-py would take node 2 for a replica, and `scan_iter` would miss the second group.
 #[test]
 fn who_will_take_a_group_back_is_not_its_replica() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     door.gateway.see(view(|group| Some(u64::from(group.min(2)))));
     let heard = door.say(client, "CLUSTER SLOTS\r\n");
     let hosts: Vec<_> = heard.lines().filter(|line| line.starts_with('h')).collect();
@@ -402,8 +398,7 @@ fn who_will_take_a_group_back_is_not_its_replica() {
 /// Libraries take what they are told for all there is.
 #[test]
 fn a_part_of_the_slots_is_not_told() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     let mut view = view(|group| Some(u64::from(group)));
     view.nodes.get_mut(&NodeId(2)).expect("one of three").resp_address = None;
     door.gateway.see(view.clone());
@@ -417,8 +412,7 @@ fn a_part_of_the_slots_is_not_told() {
 
 #[test]
 fn what_clients_say_first_is_answered() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     let heard =
         door.say(client, "HELLO 3 SETNAME me\r\nCLIENT SETINFO lib-name x\r\nCLIENT GETNAME\r\n");
     assert!(heard.starts_with("%7\r\n$6\r\nserver\r\n$5\r\nredis\r\n"), "{heard}");

@@ -8,7 +8,7 @@ use super::link::Purpose;
 use super::shared::Shared;
 
 /// The fetching of shard maps.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct MapFetch {
     /// Addresses given at the beginning.
     seeds: Vec<String>,
@@ -37,15 +37,7 @@ impl MapFetch {
     pub(super) fn new(seeds: &[String], random: &mut fastrand::Rng) -> Self {
         // Clients with the same list should not all begin with its first node.
         let next = random.usize(0..seeds.len());
-        Self {
-            seeds: seeds.to_vec(),
-            next,
-            link: None,
-            failures: 0,
-            resume_at: Time(0),
-            fetched_at: Time(0),
-            repeats: 0,
-        }
+        Self { seeds: seeds.to_vec(), next, ..Self::default() }
     }
 
     pub(super) const fn seed_count(&self) -> usize {

@@ -113,6 +113,15 @@ impl Host {
     }
 }
 
+fn script(source: &str) -> Vec<u8> {
+    call_of(["RUN", "", "", "", source, "0"])
+}
+
+fn payload_of(host: &Host) -> Vec<u8> {
+    let (_, reply) = host.machine.call(slot(), &call_of(["DUMP", "{t}s"])).unwrap();
+    reply[..reply.len() - 2].splitn(2, |&byte| byte == b'\n').nth(1).unwrap().to_vec()
+}
+
 /// The slot of all keys with this tag.
 fn slot() -> Slot {
     Slot::of_key(b"{t}")

@@ -53,6 +53,7 @@ pub(super) enum Contact {
     Removed,
 }
 
+#[derive(Default)]
 pub(crate) struct Broker {
     core: CoreId,
     smp: u16,
@@ -81,21 +82,7 @@ pub(crate) struct Broker {
 impl Broker {
     /// `run` must differ from that of the core's last start, and from those of all other cores.
     pub(crate) fn new(core: CoreId, smp: u16, run: u64) -> Self {
-        Self {
-            core,
-            smp,
-            run,
-            numbered: 0,
-            jobs: BTreeMap::new(),
-            streams: VecMap::new(),
-            received: VecMap::new(),
-            setting: Notifications::default(),
-            interests: VecMap::new(),
-            scripted: VecDeque::new(),
-            due: None,
-            packets: Vec::new(),
-            outcomes: Vec::new(),
-        }
+        Self { core, smp, run, ..Self::default() }
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {

@@ -33,8 +33,7 @@ impl Door {
 
 /// A door with a password, an administrator, and a client logged in as `u` with these rules.
 fn door_with(rules: &str) -> (Door, ConnectionId, ConnectionId) {
-    let mut door = Door::new(Faults::default());
-    let admin = door.connect(1);
+    let (mut door, admin) = Door::with_client();
     let setup = format!("CONFIG SET requirepass secret\r\nACL SETUSER u on >pw {rules}\r\n");
     assert_eq!(door.say(admin, &setup), "+OK\r\n+OK\r\n");
     let user = door.connect(2);

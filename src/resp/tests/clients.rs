@@ -7,8 +7,7 @@ use super::{Door, view};
 
 #[test]
 fn errors_of_client_are_those_of_redis() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     for (said, heard) in [
         ("KILL ID 0", "-ERR client-id should be greater than 0"),
         ("KILL ID 1 TYPE foo", "-ERR Unknown client type 'foo'"),
@@ -93,8 +92,7 @@ fn filters_choose_the_clients_that_meet_all_of_them() {
 
 #[test]
 fn skipping_replies_is_said_anew_each_time() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     let skip = "CLIENT REPLY SKIP\r\n";
     let heard =
         door.say(client, &format!("{skip}{skip}ECHO a\r\nECHO b\r\n{skip}NOSUCH\r\nECHO c\r\n"));
@@ -103,8 +101,7 @@ fn skipping_replies_is_said_anew_each_time() {
 
 #[test]
 fn there_is_one_user() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     let secret = "a5".repeat(32);
     for (said, heard) in [
         ("WHOAMI", "$7\r\ndefault".to_owned()),

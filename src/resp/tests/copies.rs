@@ -1,7 +1,6 @@
 //! Clients that keep copies of values: what they may wish, and what may cross on its way.
 
 use sunstar_base::{Change, GroupId, Index};
-use sunstar_fake_cluster::cluster::Faults;
 
 use super::Door;
 use super::cores::Node;
@@ -29,8 +28,7 @@ fn change(door: &mut Door, changes: Vec<Change>) {
 
 #[test]
 fn errors_of_tracking_are_those_of_redis() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     assert!(door.say(client, "HELLO 3\r\n").starts_with('%'));
     let switch = |what: &str| {
         format!(
@@ -90,8 +88,7 @@ fn errors_of_tracking_are_those_of_redis() {
 /// Nobody knows whether the reply is from before the change or from after it.
 #[test]
 fn what_changes_while_it_is_read_is_told_behind_the_reply() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     door.say(client, "HELLO 3\r\nCLIENT TRACKING ON\r\n");
     change(&mut door, groups(true));
     assert_eq!(door.say(client, "GET a\r\nGET b\r\n"), "_\r\n_\r\n");
@@ -113,8 +110,7 @@ fn what_changes_while_it_is_read_is_told_behind_the_reply() {
 
 #[test]
 fn what_is_read_where_nothing_is_heard_of_changes_is_not_to_be_kept() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     door.say(client, "HELLO 3\r\nCLIENT TRACKING ON\r\n");
     assert_eq!(door.say(client, "GET a\r\n"), format!("_\r\n{}", told("a")));
     change(&mut door, groups(true));

@@ -1,7 +1,6 @@
 //! A gateway that is ticked only at its deadlines.
 
 use sunstar_base::{Micros, Time};
-use sunstar_fake_cluster::cluster::Faults;
 
 use super::Door;
 
@@ -21,8 +20,7 @@ fn sleep_until(door: &mut Door, is_done: fn(&Door) -> bool) -> Micros {
 
 #[test]
 fn pauses_commands_and_idle_clients_time_out_and_then_nothing_is_due() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     door.say(client, "SET k 1\r\nCONFIG SET timeout 10\r\nCLIENT PAUSE 250\r\n");
     door.gateway.received(client, b"PING\r\n", door.now);
     assert_eq!(sleep_until(&mut door, |door| !door.sent.is_empty()), Micros::from_millis(250));

@@ -52,8 +52,7 @@ fn every_command_survives_extreme_arguments() {
 
 #[test]
 fn a_soft_limit_may_be_passed_for_ever() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     let limit = format!("CONFIG SET client-output-buffer-limit 'normal 0 1 {}'\r\n", i64::MAX);
     assert_eq!(door.say(client, &limit), "+OK\r\n");
     door.gateway.unsent(client, 100, door.now);
@@ -76,8 +75,7 @@ fn the_time_of_all_calls_may_add_up_to_anything() {
 
 #[test]
 fn short_commands_leave_no_long_replies_or_records() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     for word in ["INFO", "DOCS"] {
         let heard = door.say(client, &format!("COMMAND {word}{}\r\n", " client".repeat(1_025)));
         assert!(heard.starts_with("-ERR at most 1024"), "{heard:.99}");

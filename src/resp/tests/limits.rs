@@ -8,8 +8,7 @@ use crate::REPLIES_MAX;
 
 #[test]
 fn a_client_too_many_is_told_so_and_closed() {
-    let mut door = Door::new(Faults::default());
-    let first = door.connect(1);
+    let (mut door, first) = Door::with_client();
     door.say(first, "CONFIG SET maxclients 2\r\n");
     let address = "127.0.0.1:5000".parse().expect("an address");
     let other = sunstar_base::ConnectionId(2);
@@ -40,8 +39,7 @@ fn who_says_nothing_for_too_long_is_closed() {
 /// Whoever asks for more than it takes waits for itself, and holds little meanwhile.
 #[test]
 fn commands_wait_for_replies_to_be_taken() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     let value = "x".repeat(100 << 10);
     let whole = format!("${}\r\n{value}\r\n", value.len());
     assert_eq!(door.say(client, &format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n{whole}")), "+OK\r\n");
@@ -67,8 +65,7 @@ fn commands_wait_for_replies_to_be_taken() {
 /// How long their replies are is known when they are there.
 #[test]
 fn no_more_reads_are_under_way_than_may_all_be_of_large_values() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     assert_eq!(door.say(client, &"GET k\r\n".repeat(5_000)), "$-1\r\n".repeat(5_000));
     door.is_cut = true;
     door.say(client, &"GET k\r\n".repeat(5_000));

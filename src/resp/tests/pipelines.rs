@@ -11,8 +11,7 @@ const OOM: &str = "-OOM command not allowed when used memory > 'maxmemory'.\r\n"
 
 /// A client that has set `k` to 0.
 fn start() -> (Door, ConnectionId) {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     assert_eq!(door.say(client, "SET k 0\r\n"), "+OK\r\n");
     door.cluster.write_frames = 0;
     (door, client)

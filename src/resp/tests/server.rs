@@ -2,15 +2,13 @@
 
 use sunstar_base::{ClusterVersion, Micros};
 use sunstar_commands::Command;
-use sunstar_fake_cluster::cluster::Faults;
 use tracing::level_filters::LevelFilter;
 
 use super::{Door, NodeFigures, View};
 
 #[test]
 fn keepalive_and_log_level_are_the_nodes_own_until_they_are_set() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     door.gateway.see_log_level(LevelFilter::ERROR);
     door.check(client, "CONFIG GET loglevel", "*2 loglevel warning");
     assert_eq!((door.gateway.keepalive_seconds(), door.gateway.log_filter()), (300, None));
@@ -25,8 +23,7 @@ fn keepalive_and_log_level_are_the_nodes_own_until_they_are_set() {
 
 #[test]
 fn min_replicas_to_write_takes_what_a_majority_gives_anyway() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     assert!(door.say(client, "CONFIG SET min-replicas-to-write 2\r\n").contains("at most 1,"));
     door.check(client, "CONFIG SET min-slaves-to-write 1 min-slaves-max-lag 5", "+OK");
     door.check(client, "CONFIG GET min-replicas-to-write", "*2 min-replicas-to-write 1");
@@ -38,8 +35,7 @@ fn min_replicas_to_write_takes_what_a_majority_gives_anyway() {
 
 #[test]
 fn what_older_nodes_would_pass_over_waits_for_the_upgrade() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     door.gateway.see_version(ClusterVersion::FIFTH);
     door.check(
         client,
@@ -55,8 +51,7 @@ fn what_older_nodes_would_pass_over_waits_for_the_upgrade() {
 
 #[test]
 fn settings_are_changed_all_or_none() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     let failed = |name: &str, why: &str| {
         format!("-ERR CONFIG SET failed (possibly related to argument '{name}') - {why}\r\n")
     };
@@ -89,8 +84,7 @@ fn settings_are_changed_all_or_none() {
 /// A cluster that cannot be reached for a while is felt by its clients, and told by the server.
 #[test]
 fn latencies_are_those_that_clients_felt() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     door.say(client, "SET k 1\r\nCONFIG SET latency-monitor-threshold 50\r\nCONFIG RESETSTAT\r\n");
     door.is_cut = true;
     door.say(client, "APPEND k \"a b\"\r\nSET k 2\r\n");
@@ -118,8 +112,7 @@ fn latencies_are_those_that_clients_felt() {
 
 #[test]
 fn commands_and_their_words_are_told_alike() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     for (said, heard) in [
         (
             "INFO config|get",
@@ -144,8 +137,7 @@ fn commands_and_their_words_are_told_alike() {
 #[test]
 fn the_keys_of_malformed_commands_are_those_that_redis_names() {
     const INVALID: &str = "-ERR Invalid arguments specified for command";
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     for (command, keys) in [
         ("ZUNIONSTORE d 1 a", "*2 *2 d *2 +OW +update *2 a *2 +RO +access"),
         ("ZUNIONSTORE d 0 a", INVALID),
@@ -171,16 +163,14 @@ fn the_keys_of_malformed_commands_are_those_that_redis_names() {
 
 #[test]
 fn the_list_of_commands_is_an_array_in_resp3_too() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     door.say(client, "HELLO 3\r\n");
     assert_eq!(door.say(client, "COMMAND LIST FILTERBY PATTERN ge?\r\n"), "*1\r\n$3\r\nget\r\n");
 }
 
 #[test]
 fn sections_of_info_are_told_when_asked_for() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     let sections = |text: &str| -> Vec<String> {
         let titles = text.lines().filter_map(|line| line.strip_prefix("# "));
         titles.map(str::to_owned).collect()
@@ -227,8 +217,7 @@ const WATCHED: &str = "uptime_in_seconds process_id io_threads_active redis_mode
 
 #[test]
 fn who_watches_servers_finds_every_field_once() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     let info = door.say(client, "INFO everything\r\n");
     let names: Vec<&str> = info.lines().filter_map(|line| Some(line.split_once(':')?.0)).collect();
     for wanted in WATCHED.split_whitespace() {
@@ -238,8 +227,7 @@ fn who_watches_servers_finds_every_field_once() {
 
 #[test]
 fn memory_and_keys_are_those_of_this_moment() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     let figures = NodeFigures {
         keys: 4,
         expiring_keys: 2,
@@ -279,8 +267,7 @@ fn memory_and_keys_are_those_of_this_moment() {
 
 #[test]
 fn what_is_not_there_is_an_unknown_command() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     for name in ["SHUTDOWN", "REPLICAOF", "DEBUG", "MIGRATE", "PSYNC"] {
         let expected =
             format!("-ERR unknown command '{name}', with args beginning with: 'a' 'b' \r\n");
@@ -293,8 +280,7 @@ fn what_is_not_there_is_an_unknown_command() {
 
 #[test]
 fn every_subcommand_of_every_container_is_explained() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     for command in Command::all().filter(|command| command.is_container()) {
         let help = door.say(client, &format!("{} HELP\r\n", command.name)).to_lowercase();
         let names: Vec<_> =

@@ -45,8 +45,7 @@ impl Door {
 
 #[test]
 fn checks_fail_once_the_majority_has_been_lost_for_a_second() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     door.trust(&UserTable::default(), Freshness::Unconfirmed);
     assert_eq!(door.check_health(client), (true, true));
     door.wait_a_second();
@@ -77,8 +76,7 @@ fn a_plain_listener_fails_them_in_a_minority_that_lacks_slots() {
 #[test]
 fn a_short_loading_delays_the_first_pong_and_a_long_one_refuses_what_would_wait() {
     const ERROR: &str = "-LOADING Redis is loading the dataset in memory (40% done)\r\n";
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     door.gateway.set_loading(Some(Loading::new(40, false)), door.now);
     let info = door.say(client, "INFO\r\n");
     assert!(
@@ -99,8 +97,7 @@ const GO_AWAY: &str =
 #[test]
 fn a_node_that_is_cut_off_closes_its_plain_connections_after_three_seconds() {
     for freshness in [Freshness::Unconfirmed, Freshness::Current] {
-        let mut door = Door::new(Faults::default());
-        let for_cluster = door.connect(1);
+        let (mut door, for_cluster) = Door::with_client();
         let [idle, subscriber] = [2, 3].map(|it| door.connect_plain(it));
         door.say(subscriber, "SUBSCRIBE news\r\n");
         door.cut_off(freshness);

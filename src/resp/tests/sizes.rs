@@ -1,7 +1,6 @@
 //! Long commands and replies: the limits, the budget, and how much one turn moves.
 
 use sunstar_base::{ClusterVersion, ConnectionId, Micros};
-use sunstar_fake_cluster::cluster::Faults;
 
 use super::Door;
 use crate::protocol::NO_ROOM;
@@ -19,8 +18,7 @@ pub(super) fn command(words: &[&str]) -> String {
 }
 
 fn start() -> (Door, ConnectionId) {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
+    let (mut door, client) = Door::with_client();
     (door, client)
 }
 

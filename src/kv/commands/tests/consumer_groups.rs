@@ -36,11 +36,6 @@ fn busy() -> Host {
     host
 }
 
-fn payload_of(host: &Host) -> Vec<u8> {
-    let (_, reply) = host.machine.call(slot(), &call_of(["DUMP", "{t}s"])).unwrap();
-    reply[..reply.len() - 2].splitn(2, |&byte| byte == b'\n').nth(1).unwrap().to_vec()
-}
-
 fn served(host: &mut Host) -> Vec<String> {
     host.machine.take_served().iter().map(|it| text(&it.1)).collect()
 }

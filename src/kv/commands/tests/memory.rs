@@ -39,10 +39,6 @@ impl Host {
     }
 }
 
-fn script(source: &str) -> Vec<u8> {
-    call_of(["RUN", "", "", "", source, "0"])
-}
-
 /// The first step of a transaction across groups.
 fn tried(call: Vec<u8>) -> Vec<u8> {
     let transaction =

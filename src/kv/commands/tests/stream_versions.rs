@@ -61,11 +61,6 @@ fn outcome(host: &mut Host, command: &str) -> (String, Vec<Event>) {
     (host.say(command), host.machine.take_events())
 }
 
-fn payload_of(host: &Host) -> Vec<u8> {
-    let (_, reply) = host.machine.call(slot(), &call_of(["DUMP", "{t}s"])).unwrap();
-    reply[..reply.len() - 2].splitn(2, |&byte| byte == b'\n').nth(1).unwrap().to_vec()
-}
-
 /// A stream with a group, and both forms of entry if the version is raised in between.
 fn mixed(is_raised: bool) -> Host {
     let (mut host, mut last) = (Host::of_version(ClusterVersion::FIFTH), 0);

@@ -74,10 +74,6 @@ fn transaction(random: &mut fastrand::Rng) -> Vec<Vec<u8>> {
     words
 }
 
-fn script(source: &str) -> Vec<u8> {
-    call_of(["RUN", "", "", "", source, "0"])
-}
-
 impl Host {
     pub(super) fn with_limits(limits: Limits) -> Self {
         let mut host = Self::new();

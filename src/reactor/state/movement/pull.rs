@@ -28,7 +28,7 @@ const YIELD_AFTER: Micros = Micros::from_secs(1);
 const MISFITS_MAX: u32 = 5;
 
 /// A slot being fetched.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Pull {
     /// The group that has the slot.
     pub from: GroupId,
@@ -80,23 +80,8 @@ pub(super) enum Step {
 }
 
 impl Pull {
-    pub(super) const fn new(from: GroupId) -> Self {
-        Self {
-            from,
-            frozen: false,
-            number: None,
-            place: None,
-            asked_at: Time(0),
-            overdue_at: None,
-            is_queued: false,
-            tries: 0,
-            came: false,
-            misfits: 0,
-            wanted: 0,
-            promised: 0,
-            lacking: 0,
-            landing: 0,
-        }
+    pub(super) fn new(from: GroupId) -> Self {
+        Self { from, ..Self::default() }
     }
 
     /// Bytes of room that are set aside for the slot, including the piece that is being applied.

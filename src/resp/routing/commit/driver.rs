@@ -105,12 +105,8 @@ impl Commit {
         {
             self.probes = Some(SizeProbes::default());
         }
-        let mut host = GatewayHost {
-            shared: &self.shared,
-            homes: &self.homes,
-            steps,
-            rehearsal: &mut self.rehearsal,
-        };
+        let Self { shared, homes, rehearsal, .. } = self;
+        let mut host = GatewayHost { shared, homes, steps, rehearsal };
         let result = self.machine.take(slot, outcome.map_err(cause_of), &mut host);
         self.rehearsal.take_if(|_| !self.machine.needs_rehearsal());
         let result = result?;
@@ -128,12 +124,8 @@ impl Commit {
 
     /// Releases the transaction's locks if it needs a group that now seems down.
     pub(crate) fn review_outages(&mut self, steps: &mut Steps<'_>) {
-        let mut host = GatewayHost {
-            shared: &self.shared,
-            homes: &self.homes,
-            steps,
-            rehearsal: &mut self.rehearsal,
-        };
+        let Self { shared, homes, rehearsal, .. } = self;
+        let mut host = GatewayHost { shared, homes, steps, rehearsal };
         self.machine.review_outages(&mut host);
     }
 
@@ -149,12 +141,8 @@ impl Commit {
 
     /// Ends the transaction without an effect, unless its commit was sent. Returns whether it has.
     pub(crate) fn maybe_abandon(&mut self, steps: &mut Steps<'_>) -> bool {
-        let mut host = GatewayHost {
-            shared: &self.shared,
-            homes: &self.homes,
-            steps,
-            rehearsal: &mut self.rehearsal,
-        };
+        let Self { shared, homes, rehearsal, .. } = self;
+        let mut host = GatewayHost { shared, homes, steps, rehearsal };
         self.machine.maybe_abandon(&mut host)
     }
 
