@@ -1,8 +1,8 @@
 //! The Raft library: replicates a log, pure and deterministic, usable alone.
 //!
 //! # Problem
-//! Several replicas must agree on one sequence of commands and keep it, while messages are lost,
-//! reordered and repeated, and replicas stop and return with nothing but what their disks hold.
+//! Several replicas must agree on one sequence of commands and never lose it, although messages are lost, reordered
+//! and duplicated, and replicas crash and restart with only the contents of their disks.
 //!
 //! # Model
 //! [`Raft`] is one replica of one group: a state machine without clock, disk, network or
@@ -17,10 +17,10 @@
 //!    deadline ◀── └───────────────────┘ ──▶ committed entries, confirmed reads
 //! ```
 //!
-//! - *Inputs*: [`Raft::step`] takes an [`Input`]; [`Raft::submit`], [`Raft::propose`],
-//!   [`Raft::read`] and their like are inputs with an answer.
-//! - *Outputs*: each appends to an [`Output`], which the host performs.
-//! - *Queries*: [`Raft::deadline`] says when a tick is wanted; the others look without changing.
+//! - *Inputs*: [`Raft::step`] takes an [`Input`]. Methods such as [`Raft::submit`], [`Raft::propose`] and
+//!   [`Raft::read`] start a client's request.
+//! - *Outputs*: each input appends to an [`Output`], which the host performs.
+//! - *Queries*: [`Raft::deadline`] returns when the next tick is due. Queries change no state.
 //!
 //! # Embedding
 //! The *host*, the program that embeds a replica, supplies these parts:
@@ -71,18 +71,31 @@
 //! `Vec<u8>` that [`Message::encode`] fills, and call [`Message::decode`] there.
 //!
 //! # Example
-//! Three replicas of a list of words, with everything around them in memory. A follower takes a
-//! command, another one answers a linearizable read, the leader is lost and comes back, and a disk is wiped.
+//! Three in-memory replicas of a list of words. One follower submits a command, another serves a linearizable read,
+//! the leader crashes and restarts, and a disk is wiped.
 //!
 #![doc = concat!("```\n", include_str!("../../docs/examples/raft_group.rs"), "```")]
 //!
 //! [`Time`]: sunstar_base::Time
 //! [`WallTime`]: sunstar_base::WallTime
 //!
-//! # Assertions
-//! Rules are checked on both sides of the network and of the disk. What a replica sends or hands out is
-//! asserted, in constant time. A message that breaks the same rule is dropped on arrival, silently, so without
-//! the sender's assertion the bug would show only as a follower that never catches up.
+//! # Safety
+//! The source marks each safety rule with "Rule:", and says what breaks without it.
+//!
+//! | property (Raft, figure 3) | enforced in |
+//! |---|---|
+//! | Election Safety: at most one leader per term | `elections/voting.rs`, `membership/reconfiguration.rs` |
+//! | Leader Append-Only, and Log Matching | `replication/follower.rs` |
+//! | Leader Completeness: a leader has every committed entry | `elections/voting.rs`, `replication/leader.rs` |
+//! | State Machine Safety: all replicas apply the same entries | `state/log.rs` |
+//!
+//! A replica asserts, in constant time, that its own messages and writes obey the rules. It silently drops a peer's message
+//! that breaks one, so without the sender's assertion a bug would show only as a follower that never catches up.
+//!
+//! # Source layout
+//! `types` holds the public data types, and `state` a replica's data structures. `elections`, `replication`,
+//! `membership`, `reads` and `recovery` each implement one part of the protocol as methods of [`Raft`]. Start
+//! reading at `step.rs`, which dispatches every input to them.
 //!
 //! # Sources
 //! Ongaro and Ousterhout, *In Search of an Understandable Consensus Algorithm* (extended version):
@@ -93,129 +106,26 @@
 //! Frames and checksums. Threads, retries, connections. More than one group:
 //! a host runs as many replicas as it likes and merges their outputs.
 
-mod append;
-mod apply;
-mod config;
-mod configuration_bytes;
-mod contacts;
-mod counting;
-mod doubt;
-mod election;
-mod encoding;
-mod entry;
-mod error;
-mod forwarding;
+mod elections;
 #[doc(hidden)]
 pub mod hosting;
-mod io;
-mod joining;
-mod lease;
-mod life;
-mod liveness;
-mod log;
-mod lost_quorum;
 mod membership;
-mod message;
-mod old_entries;
-mod pace;
-mod planted;
-mod progress;
-mod quiet;
-mod quorum;
-mod read_index;
-mod receiving;
-mod reconfiguration;
-mod replacement;
-mod replica;
+mod planted_hooks;
+mod reads;
+mod recovery;
 mod replication;
-mod role;
-mod snapshot;
-mod staging;
+pub(crate) mod state;
+mod step;
 mod timers;
-mod transfer;
-mod unloaded;
-mod waiters;
-mod witnesses;
+pub(crate) mod types;
 
-pub use config::{Configuration, RaftConfig};
-pub use configuration_bytes::ConfigurationError;
-pub use doubt::{Doubt, Standing};
-pub use encoding::DecodeError;
-pub use entry::{Entry, EntryKind};
-pub use error::{ProposeError, ReadError, ReconfigureError, Refusal, TransferError};
-pub use forwarding::Forwarded;
-pub use io::{Input, Output, ReadState, SnapshotRequest};
-pub use lease::Lease;
-pub use lost_quorum::ForceError;
-pub use message::{Message, MessageBody};
-pub use old_entries::EntriesRequest;
+pub use recovery::ForceError;
+pub use state::Raft;
 #[cfg(feature = "planted-bugs")]
-pub use planted::Bug;
-pub use replica::Raft;
-pub use waiters::{Outcome, WaitFor};
-
-use sunstar_base::{Index, NodeId, Term, WallTime};
-
-/// What must survive a crash besides the entries: one atomic record.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct HardState {
-    /// The latest term seen.
-    pub term: Term,
-    /// Who got this replica's vote in that term. After a restart it may change within the term to an ID that is no
-    /// node's, by which [`Raft::new`] counts its starts: store all 64 bits, whatever they are.
-    pub vote: Option<NodeId>,
-}
-
-/// Where a snapshot stands in the log.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SnapshotMeta {
-    /// The last entry the snapshot covers.
-    pub index: Index,
-    /// That entry's term.
-    pub term: Term,
-    /// That entry's time stamp: stamps never decrease along a log, across a snapshot too.
-    pub timestamp: WallTime,
-    /// The configuration at that entry.
-    pub configuration: Configuration,
-}
-
-/// What a replica finds on its disk when it starts.
-#[derive(Clone, Debug, Default)]
-pub struct Stored {
-    /// The hard state; default on first start.
-    pub hard_state: HardState,
-    /// The snapshot the state machine was restored from; on first start index 0 and the initial configuration.
-    pub snapshot: SnapshotMeta,
-    /// The entries after the snapshot, without gaps. None if the log's own entry at the snapshot's
-    /// index is missing or of another term: that log is older than the snapshot, which may have
-    /// been taken before the log's last writes were durable. Nor is anything behind what is damaged.
-    pub entries: Vec<Entry>,
-    /// What else may have been here and is lost. Kept by the host over restarts, until
-    /// `Output::doubt_ended`.
-    pub doubt: Option<Doubt>,
-}
-
-impl Stored {
-    /// An empty disk, new or wiped, in [`Doubt::Blank`]. The group's founders pass its first configuration; a replica
-    /// that joins later passes an empty one. A new group elects its first leader once all its voters have met.
-    ///
-    /// The only voter of a first configuration has nobody to ask, and founds the group again. So once such a group has
-    /// other members, a wiped founder must start as one that joins.
-    pub fn blank(configuration: Configuration) -> Self {
-        let snapshot = SnapshotMeta { configuration, ..SnapshotMeta::default() };
-        Self { snapshot, doubt: Some(Doubt::Blank), ..Self::default() }
-    }
-}
-
-/// What this replica is in its current term.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RoleKind {
-    /// Follows a leader, or waits for one.
-    Follower,
-    /// Asks whether an election could be won, without disturbing anyone.
-    PreCandidate,
-    /// Stands for election.
-    Candidate,
-    /// Leads the group.
-    Leader,
-}
+pub use types::Bug;
+pub use types::{
+    Configuration, ConfigurationError, DecodeError, Doubt, EntriesRequest, Entry, EntryKind,
+    Forwarded, HardState, Input, Lease, Message, MessageBody, Outcome, Output, ProposeError,
+    RaftConfig, ReadError, ReadState, ReconfigureError, Refusal, RoleKind, SnapshotMeta,
+    SnapshotRequest, Standing, Stored, TransferError, WaitFor,
+};

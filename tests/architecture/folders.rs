@@ -1,8 +1,8 @@
 //! Imports point one way inside a directory too: its folders keep an order, and no files import each other in a
 //! circle. Tests may import anything.
 //!
-//! The parts of a folder are its files, its subfolders and its own `mod.rs`. An item that `mod.rs` only re-exports
-//! counts as one of the part that defines it.
+//! The parts of a folder are its files, its subfolders and its root: `mod.rs`, or a crate's `lib.rs`. An item that
+//! the root only re-exports counts as one of the part that defines it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +11,10 @@ use crate::source::{SourceFile, folder_of_crate, named_paths};
 /// A directory and its folders, lowest first: each may import only those before it. Single files beside the folders
 /// need no place in the order.
 pub(crate) const ORDERS: &[(&str, &[&str])] = &[
-    ("src/client", &["api", "core", "drivers"]),
     ("src/admin", &["replacement"]),
+    ("src/cli", &[]),
+    ("src/client", &["api", "core", "drivers"]),
+    ("src/generator", &[]),
     ("src/kv", &["api", "state", "locks", "calls", "commands", "machine", "snapshot"]),
     (
         "src/kv/commands",
@@ -37,6 +39,19 @@ pub(crate) const ORDERS: &[(&str, &[&str])] = &[
     (
         "src/placement",
         &["shard_map", "balance", "catalogue", "past", "draft", "master", "planning"],
+    ),
+    (
+        "src/raft",
+        &[
+            "types",
+            "state",
+            "elections",
+            "replication",
+            "membership",
+            "reads",
+            "recovery",
+            "hosting",
+        ],
     ),
     ("src/raft_server", &["api", "parts", "protocol", "driver", "sessions", "testing", "io"]),
     ("src/raft_server/io", &["tls", "tcp", "disk", "host"]),
@@ -73,18 +88,7 @@ pub(crate) const ORDERS: &[(&str, &[&str])] = &[
     ("src/txn", &["envelope", "coordinator"]),
     (
         "src/server",
-        &[
-            "cli",
-            "config",
-            "remote",
-            "keys",
-            "node",
-            "backup",
-            "migration",
-            "inspect",
-            "ctl",
-            "dev",
-        ],
+        &["config", "remote", "keys", "node", "backup", "migration", "inspect", "ctl", "dev"],
     ),
     (
         "src/store",
@@ -238,7 +242,7 @@ impl Tree {
                 let to = self.home(path);
                 let shared = from.iter().zip(&to).take_while(|(from, to)| from == to).count();
                 let part = |module: &Module| {
-                    module.get(shared).map_or("mod.rs", String::as_str).to_owned()
+                    module.get(shared).map_or("(root)", String::as_str).to_owned()
                 };
                 if *from != to {
                     let targets = all
@@ -256,7 +260,7 @@ impl Tree {
 
 #[test]
 fn a_folder_that_is_a_crate_keeps_its_place_in_the_order() {
-    let files = [("node/mod.rs", "use sunstar_ctl::run;"), ("ctl/mod.rs", "use crate::node::X;")]
+    let files = [("node/mod.rs", "use sunstar_ctl::run;"), ("ctl/lib.rs", "use crate::node::X;")]
         .map(|(path, text)| SourceFile { path: format!("src/server/{path}"), text: text.into() });
     assert_eq!(violations("src/server", &["ctl", "node"], &files), Vec::<String>::new());
     assert_eq!(
@@ -268,10 +272,12 @@ fn a_folder_that_is_a_crate_keeps_its_place_in_the_order() {
 #[test]
 fn a_planted_circle_or_upward_import_is_caught() {
     // `src/server` is a module of its crate, and `src/kv` is a crate.
-    for (directory, root) in [("src/server", "crate::server"), ("src/kv", "crate")] {
+    for (directory, root, root_file) in
+        [("src/server", "crate::server", "mod.rs"), ("src/kv", "crate", "lib.rs")]
+    {
         let check = |planted_path: &str, planted: &str| {
             let files = [
-                ("mod.rs", "pub use high::High; pub struct Top;"),
+                (root_file, "pub use high::High; pub struct Top;"),
                 ("single.rs", "use ROOT::low::Low;"),
                 ("low/mod.rs", "pub use b::Low;"),
                 ("low/a.rs", ""),
@@ -298,7 +304,7 @@ fn a_planted_circle_or_upward_import_is_caught() {
             ("low/a.rs", "use super::{c::C};", "a → c → b → a"),
             ("low/a.rs", "use super::Low;", "a → b → a"),
             ("low/a.rs", "use super::super::single::f;", "low → single → low"),
-            ("high/mod.rs", "use ROOT::Top;", "high → mod.rs → high"),
+            ("high/mod.rs", "use ROOT::Top;", "high → (root) → high"),
             ("new/mod.rs", "", "new: list exactly the folders"),
         ] {
             let found = check(path, text);

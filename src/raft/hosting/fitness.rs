@@ -1,4 +1,4 @@
-//! What a replica declines while its disk or its state machine does not keep up.
+//! Load shedding for a replica whose disk or state machine cannot keep up.
 //!
 //! Raft commits by a majority, so nothing in it makes the group wait for one replica, not even for the leader. That
 //! replica would keep every further entry in memory. So it drops appends as if they were lost, and hands its leadership
@@ -11,19 +11,19 @@ use super::super::{Entry, EntryKind, MessageBody};
 /// For how many election timeouts after a stall a replica stays unfit to lead.
 const UNFIT_TIMEOUTS: u64 = 5;
 
-/// How much work a replica can take. Each level declines all that the one before it does.
+/// How much work a replica can accept. Each level also declines everything that the previous levels do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fitness {
-    /// The replica declines nothing.
+    /// The replica accepts all messages.
     #[default]
     Fit,
-    /// The replica does not take over as leader, as when its disk is down to the reserve.
+    /// The replica declines leadership transfers, for example because its disk is nearly full.
     Unfit,
-    /// The replica takes no commands from its leader. It takes the small entries that a new leader needs to serve reads.
+    /// The replica drops appends with commands, but accepts the small entries that a new leader needs to serve reads.
     Saturated,
-    /// The replica takes no entries. The empty ones of a lane come as often as commands, and would use up a reserve.
+    /// The replica drops all entries. A lane's empty entries are as frequent as commands, and would fill the disk too.
     Exhausted,
-    /// The replica takes no appends at all, because even their answers would pile up behind its disk.
+    /// The replica drops even empty appends, because their responses would queue behind its stalled disk.
     Stalled,
 }
 
@@ -33,7 +33,7 @@ impl Fitness {
         began + election_timeout
     }
 
-    /// Until when a replica whose disk was stalled at `stalled` is unfit. A slow disk stalls again with its next write.
+    /// Returns until when a replica should not lead after a disk stall at `stalled`, since a slow disk soon stalls again.
     pub fn unfit_until(stalled: Time, election_timeout: Micros) -> Time {
         stalled + Micros(UNFIT_TIMEOUTS * election_timeout.0)
     }

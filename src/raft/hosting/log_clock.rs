@@ -1,49 +1,42 @@
-//! Log time: it counts what passed, and is never set.
+//! The clock behind log time, which measures elapsed time and ignores changes to the wall clock.
 //!
-//! Keys with a time to live, sessions and locks go by the timestamps of their group's log. A leader
-//! stamps entries with the log time, so the next leader must be able to go on counting. Every
-//! replica therefore counts on its own monotonic clock, from what it sees in the log and hears from
-//! its leader.
+//! TTLs, sessions and locks expire by the timestamps in their group's log, so each new leader must continue its
+//! predecessor's clock. Every replica therefore advances log time with its own monotonic clock, and synchronises it
+//! with the log and with the leader's messages.
 //!
 //! ```text
 //!   leader    ──stamp s──────────────┬─────────────────▶ fails
 //!   follower           s seen at t ──┴── s + (now − t) ─▶ leads, and stamps that
 //! ```
 //!
-//! - A replica that has just started knows where its log ends, not how long ago that was. Its leader tells it, with the
-//!   first message; until then it has not *counted*.
-//! - A new leader compares its count with those of its voters, which come with their votes. Of
-//!   clocks that disagree the median counts, and of two the lower, so one that runs wild is
-//!   outvoted.
-//! - If none of them has counted, nobody knows how long the group was out of service: all members were started anew.
-//!   Then, once, their wall clocks say what time it is, chosen in the same way, less what the date was ahead of log
-//!   time. Keys that live too long are a lesser harm than keys that are gone.
-//! - No two clocks run alike. A follower that is behind its leader catches up at once. One that is ahead falls back
-//!   slowly, because the leader's word may just have been long on its way.
-//! - The log has the last word: time goes on from the last stamp if that is later. A leader of the first release
-//!   stamps what its wall clock shows.
-//! - Lanes have no clock of their own after an outage: commands come to them with the first one's time.
+//! - A restarted replica knows its last timestamp, but not how old that is. The leader's first message *synchronises* it.
+//! - Votes carry the voters' log times. A new leader takes the lower median, so that one faulty clock is outvoted.
+//! - If all members have restarted, none knows the length of the outage. The leader then uses the lower median of their
+//!   wall clocks once, less the known offset between wall time and log time. Expiring keys late is safer than early.
+//! - A follower that is behind its leader catches up at once. One that is ahead slews back slowly, because the
+//!   leader's message may only have been delayed.
+//! - Log time continues from the last entry's timestamp if that is later. A leader of the first release stamps
+//!   entries with its wall clock.
+//! - After an outage, the other lanes take their time from the first lane, with each command.
 
 use sunstar_base::{NodeId, Term, Time, WallTime};
 
-/// A follower's clock falls back by at most the elapsed time divided by this: far more than quartz
-/// drifts.
-const SLEW_PART: u64 = 200;
+/// A follower's log clock slews back by at most the elapsed time divided by this, which far exceeds quartz drift.
+const SLEW_DIVISOR: u64 = 200;
 
-/// What a replica knows of its group's log time.
+/// A replica's estimate of its group's log time.
 #[derive(Debug, Default)]
 pub struct LogClock {
-    /// The log time at the moment `at`. From then on it advances with this node's clock.
-    shown: WallTime,
-    at: Time,
-    /// Whether the clock includes every outage: a leader said what time it was, and this replica
-    /// has counted since.
+    /// The log time at the local time `base_at`. It advances from there with this node's monotonic clock.
+    base_time: WallTime,
+    base_at: Time,
+    /// Whether the clock was synchronised since this replica started, so that it accounts for any downtime.
     pub has_counted: bool,
     /// The clocks that other members reported while no leader was known.
-    heard: Vec<(NodeId, Self)>,
+    peer_clocks: Vec<(NodeId, Self)>,
     /// The last term that this replica began as leader.
     pub led: Term,
-    /// The latest stamp that was seen in the log.
+    /// The latest timestamp seen in the log.
     pub stamp: WallTime,
 }
 
@@ -51,62 +44,60 @@ impl LogClock {
     /// The log time at `now`.
     #[inline]
     pub fn read(&self, now: Time) -> WallTime {
-        WallTime(self.shown.0.saturating_add(now.since(self.at).0))
+        WallTime(self.base_time.0.saturating_add(now.since(self.base_at).0))
     }
 
-    /// The moment at which the clock shows `time`; a past one if it does already.
+    /// Returns the local time at which log time reaches `time`, which may be in the past.
     pub fn when(&self, time: WallTime) -> Time {
-        Time((self.at.0.saturating_add(time.0)).saturating_sub(self.shown.0))
+        Time((self.base_at.0.saturating_add(time.0)).saturating_sub(self.base_time.0))
     }
 
     /// Advances the clock to `time`, unless it is further already.
     #[inline]
     pub fn observe(&mut self, now: Time, time: WallTime) {
         if time > self.read(now) {
-            (self.shown, self.at) = (time, now);
+            (self.base_time, self.base_at) = (time, now);
         }
     }
 
-    /// Moves the clock towards `time`, which the leader's showed a moment ago or earlier: forwards
-    /// at once, backwards slowly.
+    /// Moves the clock towards a `time` that the leader reported: forwards at once, backwards slowly.
     #[inline]
     pub fn approach(&mut self, now: Time, time: WallTime) {
-        let slew = now.since(self.at).0 / SLEW_PART;
+        let slew = now.since(self.base_at).0 / SLEW_DIVISOR;
         if slew == 0 {
             return self.observe(now, time);
         }
-        (self.shown, self.at) = (time.max(WallTime(self.read(now).0 - slew)), now);
+        (self.base_time, self.base_at) = (time.max(WallTime(self.read(now).0 - slew)), now);
     }
 
-    /// Follows the leader's word that the log time is `time`.
+    /// Synchronises the clock with the log time that the leader reported.
     pub fn follow(&mut self, now: Time, time: WallTime) {
         self.approach(now, time);
         self.has_counted = true;
-        self.heard = Vec::new();
+        self.peer_clocks = Vec::new();
     }
 
     /// Records the log time reported by a member that is not known to lead.
     pub fn hear(&mut self, now: Time, from: NodeId, time: WallTime) {
-        self.heard.retain(|(node, _)| *node != from);
-        self.heard.push((from, Self { shown: time, at: now, ..Self::default() }));
+        self.peer_clocks.retain(|(node, _)| *node != from);
+        self.peer_clocks.push((from, Self { base_time: time, base_at: now, ..Self::default() }));
     }
 
-    /// Sets the clock when this replica begins to lead. `walls`: what the members' wall clocks
-    /// show.
+    /// Sets the clock when this replica becomes leader. `walls` returns the members' wall-clock times.
     pub fn lead(&mut self, now: Time, term: Term, walls: impl FnOnce() -> Vec<WallTime>) {
         self.led = term;
         let mut counted: Vec<WallTime> =
-            self.heard.drain(..).map(|(_, clock)| clock.read(now)).collect();
+            self.peer_clocks.drain(..).map(|(_, clock)| clock.read(now)).collect();
         let own = self.read(now);
         let time = if self.has_counted {
             counted.push(own);
             lower_middle(counted)
         } else {
             let others = lower_middle(counted).or_else(|| lower_middle(walls()));
-            // At least this replica's own count has passed since its log ended.
+            // The local clock omits the downtime, so it is a lower bound.
             others.map(|time| time.max(own))
         };
-        (self.shown, self.at) = (time.unwrap_or(own), now);
+        (self.base_time, self.base_at) = (time.unwrap_or(own), now);
         self.has_counted = true;
     }
 }
@@ -127,7 +118,7 @@ mod tests {
     #[test]
     fn a_follower_whose_clock_runs_fast_stays_with_its_leader() {
         let mut clock = LogClock::default();
-        // 100 µs a second are nine seconds a day.
+        // A drift of 100 µs per second adds up to about nine seconds per day.
         let own = |seconds: u64| Time(seconds * (SECOND + 100));
         for seconds in (0..=86_400).step_by(60) {
             clock.follow(own(seconds), WallTime(seconds * SECOND));
@@ -136,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_that_comes_late_sets_the_clock_back_by_little() {
+    fn a_delayed_report_slews_the_clock_back_only_slightly() {
         let mut clock = LogClock::default();
         clock.follow(Time(SECOND), WallTime(50 * SECOND));
         clock.follow(Time(5 * SECOND), WallTime(50 * SECOND));

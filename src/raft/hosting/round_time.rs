@@ -1,34 +1,34 @@
-//! When it pays to hold commands back, so that they share a round of replication.
+//! Decides whether to delay commands briefly, so that they share one round of replication.
 
 use sunstar_base::Micros;
 
-/// A moving average over about 64 rounds.
+/// The duration of a replication round, as a moving average over about 64 rounds.
 #[derive(Debug, Default)]
 pub struct RoundTime(u64);
 
 impl RoundTime {
-    /// The longest that a command waits for other callers.
+    /// The longest that a command is delayed to batch it with others.
     pub const HOLD_MAX: Micros = Micros::from_millis(1);
-    /// The most bytes of commands that are held. More are worth a round of their own.
+    /// The maximum bytes of delayed commands. A larger batch is proposed at once.
     pub const BYTES_MAX: usize = 64 << 10;
-    const SHORT_MAX: Micros = Micros::from_millis(2);
+    const SHORT_ROUND_MAX: Micros = Micros::from_millis(2);
 
-    /// Adds the time of one round.
+    /// Adds the duration of one replication round to the average.
     #[inline]
     pub fn note(&mut self, span: Micros) {
-        // One stall must not outweigh many rounds.
-        self.0 = self.0 - self.get().0 + span.0.min(Self::SHORT_MAX.0 * 3 / 2);
+        // The sample is capped, so that one stall does not dominate the average.
+        self.0 = self.0 - self.get().0 + span.0.min(Self::SHORT_ROUND_MAX.0 * 3 / 2);
     }
 
-    /// The average.
+    /// Returns the average duration of a replication round.
     #[inline]
     pub const fn get(&self) -> Micros {
         Micros(self.0 / 64)
     }
 
-    /// Whether holding pays. Longer rounds are bound by the network or the disk, so it is better to overlap them.
+    /// Whether rounds are short enough to delay commands for batching. Longer ones are I/O-bound, and better pipelined.
     #[inline]
     pub fn is_short(&self) -> bool {
-        self.get() <= Self::SHORT_MAX
+        self.get() <= Self::SHORT_ROUND_MAX
     }
 }

@@ -11,16 +11,16 @@ use std::ops::RangeInclusive;
 use sunstar_base::{Micros, Time};
 
 /// A window grows to at most this multiple of the bytes that were seen in flight.
-const GROWTH: u64 = 3;
+const GROWTH_FACTOR_MAX: u64 = 3;
 
 /// The limit of unacknowledged bytes on one link.
 #[derive(Clone, Debug)]
 pub struct Window {
     range: RangeInclusive<u64>,
     election_timeout: Micros,
-    /// Within `range`.
+    /// The current limit, always within `range`.
     bytes: u64,
-    /// The round trip of the empty link, as far as it is known.
+    /// The estimated round-trip time of the link without queueing.
     round_trip: Micros,
     /// When an acknowledgement last set `bytes`.
     set_at: Time,
@@ -39,18 +39,18 @@ impl Window {
         self.bytes
     }
 
-    /// Takes the acknowledgement of a message that left at `sent_at`, as the last of `in_flight` bytes.
+    /// Adjusts the window when a message is acknowledged. It was sent at `sent_at`, as the last of `in_flight` bytes.
     pub fn acknowledged(&mut self, now: Time, sent_at: Time, in_flight: u64) {
         let (delay, timeout) = (now.since(sent_at), self.election_timeout.0);
-        // A route may have become longer. The window then shrinks until it measures that.
+        // If the route gets longer, the window shrinks to its minimum, where the round trip is measured again.
         if in_flight <= *self.range.start() || delay < self.round_trip {
             self.round_trip = delay;
         }
         let allowed = (self.round_trip.0 * 3 / 2 + timeout / 10).min(timeout / 2);
         let mut bytes =
-            (in_flight.saturating_mul(allowed) / delay.0.max(1)).min(GROWTH * in_flight);
+            (in_flight.saturating_mul(allowed) / delay.0.max(1)).min(GROWTH_FACTOR_MAX * in_flight);
         if delay.0 <= allowed && bytes < self.bytes {
-            // The sender has not used the window, so the link may have become slower unseen.
+            // An underused window decays, because the link may have become slower without being measured.
             if now.since(self.set_at).0 < timeout {
                 return;
             }

@@ -1,0 +1,190 @@
+//! Detecting leader failure with a failure detector that all groups of a host share.
+//!
+//! Without a detector, a follower presumes its leader dead after an election timeout of silence. With one
+//! (`RaftConfig::shared_detector`), it needs no heartbeats:
+//!
+//! ```text
+//!   PeerUp(leader) ── message from that process ──▶ alive: no election, however long it is silent
+//!                                                    │
+//!        PeerDown, or a restart ─────────────────────┼──▶ lost: campaign after a short delay
+//!        the leader requests votes ──────────────────┤
+//!        WhoLeads times out ─────────────────────────┘
+//! ```
+//!
+//! - A leader is *alive* if it is up, is a voter in this replica's configuration, and has not restarted since this
+//!   replica began to follow it. A delayed message can make a restarted process look like the leader; that
+//!   process's next vote request corrects the error.
+//! - The detector watches nodes, but one group's connection or thread may hang alone. So a follower that suspects
+//!   its leader sends `WhoLeads` and runs its election timer. It suspects the leader when another member requests
+//!   votes, when a forwarded request times out, or when entries stay uncommitted.
+//! - If the detector does not report the leader as up, the ordinary election timeout applies.
+//!
+//! A late or wrong detector costs time or elections, never safety: it does not cancel a lease's promises (`lease`).
+//!
+//! Source: Scylla's `raft::failure_detector`; scylla#10379 and tikv#16429 for what goes wrong.
+
+use sunstar_base::{Micros, NodeId, Time};
+
+use crate::state::{Raft, Role};
+use crate::types::{Bug, Message, MessageBody, Output};
+
+impl Raft {
+    /// Handles the report that `peer` is reachable as process `run`, which implies a new connection.
+    pub(crate) fn handle_peer_up(
+        &mut self,
+        now: Time,
+        peer: NodeId,
+        run: u64,
+        output: &mut Output,
+    ) {
+        if !self.liveness.record(peer, Some(run)) {
+            return;
+        }
+        self.handle_peer_reset(now, peer, output);
+        if !self.config.shared_detector {
+            return;
+        }
+        let Role::Follower(follower) = &self.role else { return };
+        match follower.leader {
+            Some(leader) if leader != peer => {}
+            Some(_) if self.config.has_bug(Bug::AnotherLifeLeads) => {}
+            Some(_) if follower.leader_run_id.is_some_and(|known| known != run) => {
+                self.handle_leader_loss(now, output);
+            }
+            // The leader of an idle group sends no heartbeats, so the follower must ask for one (scylla#10379).
+            _ if self.may_send_to(now, peer) => self.ask_who_leads(peer, output),
+            _ => {}
+        }
+    }
+
+    /// Handles the report that `peer` is unreachable.
+    pub(crate) fn handle_peer_down(&mut self, now: Time, peer: NodeId, output: &mut Output) {
+        if !self.liveness.record(peer, None) {
+            return;
+        }
+        self.forwarding.reset(peer, output);
+        match &mut self.role {
+            Role::Follower(follower) if follower.leader == Some(peer) => {
+                follower.reads.fail_all(output);
+                if self.config.shared_detector && !self.config.has_bug(Bug::QuietLeaderStays) {
+                    self.handle_leader_loss(now, output);
+                }
+            }
+            Role::Leader(leader) => {
+                leader.reads.drop_forwarded_by(peer);
+                if !self.has_live_quorum() {
+                    self.wake(now);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether the failure detector shows that the leader is up and has not restarted, and the leader is still a voter.
+    pub(crate) fn leader_is_alive(&self) -> bool {
+        let Role::Follower(follower) = &self.role else { return false };
+        let Some(leader) = follower.leader else { return false };
+        self.config.shared_detector
+            && follower.leader_run_id.is_some()
+            && (follower.leader_run_id == self.liveness.run_id(leader)
+                || self.config.has_bug(Bug::QuietLeaderStays)
+                || (self.liveness.is_up(leader) && self.config.has_bug(Bug::AnotherLifeLeads)))
+            && self.membership.current().is_voter(leader)
+    }
+
+    /// Whether this follower needs no election timer: its leader is alive and unsuspected, and its log is all committed.
+    pub(crate) fn is_election_timer_paused(&self) -> bool {
+        let Role::Follower(follower) = &self.role else { return false };
+        !follower.suspects_leader
+            && self.log.commit_index() == self.log.last_index()
+            && self.leader_is_alive()
+    }
+
+    /// Campaigns after an election timeout. A leader whose node is up is first asked whether it still leads.
+    pub(crate) fn handle_election_timeout(&mut self, now: Time, output: &mut Output) {
+        let suspects_leader =
+            matches!(&self.role, Role::Follower(follower) if follower.suspects_leader);
+        if !suspects_leader && self.leader_is_alive() {
+            self.suspect_leader(now, output);
+        } else {
+            self.campaign(now, output);
+        }
+    }
+
+    /// Asks a leader whose node is up whether it still leads, and restarts the election timer.
+    pub(crate) fn suspect_leader(&mut self, now: Time, output: &mut Output) {
+        if !self.leader_is_alive() {
+            return;
+        }
+        let election_at = now + self.random_election_timeout();
+        let Role::Follower(follower) = &mut self.role else { return };
+        let Some(leader) = follower.leader.filter(|_| !follower.suspects_leader) else { return };
+        follower.suspects_leader = true;
+        follower.election_at = election_at;
+        self.ask_who_leads(leader, output);
+    }
+
+    /// Checks on a leader that has been silent for an election timeout. Called when another member requests votes.
+    pub(crate) fn suspect_leader_if_silent(&mut self, now: Time, output: &mut Output) {
+        let Role::Follower(follower) = &self.role else { return };
+        if now >= follower.last_contact + self.config.election_timeout {
+            self.suspect_leader(now, output);
+        }
+    }
+
+    /// Whether `message` shows that the known leader has stepped down, because it requests votes or looks for a leader.
+    pub(crate) fn shows_leader_resigned(&self, message: &Message) -> bool {
+        let from_leader = self.leader() == Some(message.from);
+        let term = self.hard_state.term;
+        let says_so = match message.body {
+            MessageBody::PreVote { .. } | MessageBody::Vote { .. } => message.term > term,
+            // A `WhoLeads` from an earlier term may predate the sender's election.
+            MessageBody::WhoLeads => message.term >= term,
+            _ => false,
+        };
+        from_leader && says_so
+    }
+
+    /// Forgets a leader that is known to have failed or stepped down, and schedules an early election.
+    pub(crate) fn handle_leader_loss(&mut self, now: Time, output: &mut Output) {
+        self.become_follower(now, None, output);
+        let election_at = self.vote_withheld_until(now).unwrap_or(now) + self.campaign_stagger();
+        let Role::Follower(follower) = &mut self.role else { return };
+        follower.election_at = election_at;
+    }
+
+    /// Returns the delay before campaigning when all voters learn of a leader's failure at once. Voters are
+    /// staggered by a heartbeat interval to avoid split votes. The preferred leader does not wait.
+    pub(crate) fn campaign_stagger(&mut self) -> Micros {
+        if self.config.preferred_leader == Some(self.config.node) {
+            return Micros(0);
+        }
+        let interval = self.config.heartbeat_interval.0;
+        let random = self.random.u64(0..(interval / 4).max(1));
+        Micros(interval * self.campaign_rank() + random + self.priority_delay(None).0)
+    }
+
+    /// Returns how many possibly live voters campaign before this one. The order differs by group, so that a failed
+    /// node's leaderships spread over the other nodes.
+    fn campaign_rank(&self) -> u64 {
+        let group = u64::from(self.config.group.0);
+        let turn = |node: NodeId| (node.0 ^ group).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        let own = self.config.node;
+        let others = self.membership.current().other_voters(own);
+        let before = |&node: &NodeId| !self.liveness.is_down(node) && turn(node) < turn(own);
+        others.filter(before).count() as u64
+    }
+
+    /// Returns the extra delay that lets the preferred leader campaign first: one election timeout, or zero if that
+    /// node is this one, is down, is not a voter, or is the current `leader`.
+    pub(crate) fn priority_delay(&self, leader: Option<NodeId>) -> Micros {
+        let electable = |&node: &NodeId| {
+            node != self.config.node
+                && Some(node) != leader
+                && self.membership.current().is_voter(node)
+                && !self.liveness.is_down(node)
+        };
+        let preferred = self.config.preferred_leader.filter(electable);
+        preferred.map_or(Micros(0), |_| self.config.election_timeout)
+    }
+}

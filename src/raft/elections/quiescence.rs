@@ -1,0 +1,103 @@
+//! Quiescence: an idle group sends no messages, so that a node can host thousands of groups.
+//!
+//! ```text
+//!   awake ──a tick finds the group idle──▶ quiescent: no heartbeats, no timers
+//!     ▲                                     │
+//!     └── proposal, read, message, node up, live quorum lost ──┘
+//! ```
+//!
+//! - A group is idle if every live follower has all entries and knows that they are committed, and no read,
+//!   transfer or joint change is in progress. A follower that is down is probed when it returns.
+//! - Quiescence needs a shared failure detector (`liveness`), which replaces election timers and check-quorum. A
+//!   leader whose quorum goes down wakes, and steps down unless a quorum responds within an election timeout.
+//!   Otherwise a partitioned leader would never be replaced (tikv#16429).
+//! - Waking restarts the check-quorum timer, because followers had nothing to respond to.
+//! - A member without a leader broadcasts `WhoLeads` (scylla#10379). The leader answers that, or a vote request,
+//!   with a heartbeat.
+
+use sunstar_base::{NodeId, Time};
+
+use crate::state::{Progress, Raft, Role, quorum};
+use crate::types::{MessageBody, Output};
+
+impl Raft {
+    /// Stops the leader's heartbeats if the group is idle. Returns whether they are stopped.
+    pub(crate) fn maybe_quiesce(&mut self, now: Time) -> bool {
+        let quiescent = self.is_idle();
+        if !quiescent {
+            self.wake(now);
+        } else if let Role::Leader(leader) = &mut self.role {
+            leader.quiescent = true;
+        }
+        quiescent
+    }
+
+    /// Resumes an idle leader's heartbeats, and restarts its check-quorum timer.
+    pub(crate) fn wake(&mut self, now: Time) {
+        if let Role::Leader(leader) = &mut self.role
+            && std::mem::take(&mut leader.quiescent)
+        {
+            leader.peers.iter_mut().for_each(|peer| peer.wake(now));
+        }
+    }
+
+    /// Whether the failure detector reports a quorum as up, counting this replica.
+    pub(crate) fn has_live_quorum(&self) -> bool {
+        let up = |node| node == self.config.node || self.liveness.is_up(node);
+        quorum::reached(self.membership.current(), up) == Some(true)
+    }
+
+    /// Asks a member whether it leads.
+    pub(crate) fn ask_who_leads(&self, to: NodeId, output: &mut Output) {
+        self.send(to, MessageBody::WhoLeads, output);
+    }
+
+    /// Sends `WhoLeads` to all voters if no leader is known, at most once per heartbeat interval.
+    pub(crate) fn look_for_leader(&mut self, now: Time, output: &mut Output) {
+        let interval = self.config.heartbeat_interval;
+        let Role::Follower(follower) = &mut self.role else { return };
+        let asked_lately = follower.leader_queried_at.is_some_and(|asked| now < asked + interval);
+        if !self.config.shared_detector || follower.leader.is_some() || asked_lately {
+            return;
+        }
+        follower.leader_queried_at = Some(now);
+        for voter in self.membership.current().other_voters(self.config.node) {
+            self.ask_who_leads(voter, output);
+        }
+    }
+
+    /// Sends a heartbeat to a member that is looking for the leader. Only a leader with a shared failure detector does so.
+    pub(crate) fn announce_leadership(&mut self, now: Time, to: NodeId, output: &mut Output) {
+        if !self.config.shared_detector {
+            return;
+        }
+        self.wake(now);
+        let Some((leader, sender)) = self.as_leader() else { return };
+        let round = leader.reads.round();
+        if let Some(peer) = leader.peer_mut(to) {
+            sender.send_heartbeat(peer, now, round, output);
+        }
+    }
+
+    fn is_idle(&self) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let last = self.log.last_index();
+        // A future voter's report that it has applied the configuration may be lost; heartbeats make it report again.
+        let awaited = |peer: &Progress| {
+            let staged = self.configuration();
+            staged.voters_next.contains(&peer.node)
+                && peer.state_ready_index < self.configuration_index()
+        };
+        let settled = |peer: &Progress| {
+            let is_caught_up = peer.is_caught_up(last) && peer.reported_commit == last;
+            !self.liveness.is_up(peer.node) || is_caught_up && !awaited(peer)
+        };
+        self.config.shared_detector
+            && self.log.commit_index() == last
+            && !self.membership.current().is_joint()
+            && leader.transfer.is_none()
+            && leader.reads.awaited_round().is_none()
+            && leader.peers.iter().all(settled)
+            && self.has_live_quorum()
+    }
+}

@@ -1,0 +1,94 @@
+//! Lease reads: the leader serves reads without contacting a quorum, assuming bounded clock drift. Enabled by
+//! `RaftConfig::lease`.
+//!
+//! ```text
+//!   leader    ──round begins──┬───────── lease: T × (1 − drift) ────────┐
+//!                             ╲                                         │ < by any clock
+//!   voter                      ╲─heard─┬─ promise: no other vote for T ─┴──┐
+//! ```
+//!
+//! With each message from its leader, a follower *promises* not to help elect another for an election timeout T.
+//! Once a quorum has acknowledged a read round, no other leader can be elected until the first of those promises
+//! expires. Each promise was made after the round began, so the lease runs from the round's *start*. Every
+//! confirmed round renews the lease; no heartbeat is sent only to renew it.
+//!
+//! Without any one of these rules, a new leader could commit writes while the old one still serves reads:
+//! - A promise holds across role and term changes, and despite `Input::Campaign` or the failure detector. It also
+//!   forbids the voter to vote for itself.
+//! - A restarted voter has forgotten its promise, so it withholds its vote for T. Even a sole voter waits, since
+//!   another node may still lead.
+//! - Only the leader can release its voters: its own vote request shows that it no longer leads.
+//! - `TimeoutNow` overrides all promises, and may arrive late. So a transfer suspends the lease, and sending
+//!   `TimeoutNow` revokes it for the rest of the term (etcd#12704, openraft#1749).
+//! - Voters' settings may differ, so each response states the length of its promise. Only promises of at least the
+//!   leader's T count. Do not use leases across a restart that shortens a voter's timeout.
+//! - Appending a configuration ends the lease, because the new voters may have made no promise.
+//! - As without a lease, the leader must first commit in its term (`read_index`).
+//!
+//! The drift bounds clock rates, not offsets: while the leader's clock advances by T × (1 − drift), no voter's may
+//! advance by more than T. A promise counts only if the voter's clock has just passed that check (`drift`). So the
+//! first lease takes two rounds, at least T/10 apart.
+//!
+//! Source: thesis, section 6.4.1.
+
+use sunstar_base::{Micros, NodeId, Time};
+
+use crate::state::{Raft, Role, VotePromise};
+use crate::types::{Bug, Message, MessageBody};
+
+impl Raft {
+    /// Whether this replica is a leader with a valid lease, and so can serve reads without contacting a quorum.
+    pub fn holds_lease(&self, now: Time) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let holds = now < leader.lease.until && self.has_committed_in_term();
+        let transferred = leader.lease.revoked || leader.transfer.is_some();
+        holds && (!transferred || self.config.has_bug(Bug::LeaseKeptOnTransfer))
+    }
+
+    /// Extends the lease, after a quorum has promised to withhold its votes in a round that began at `begun_at`.
+    pub(crate) fn renew_lease(&mut self, begun_at: Time) {
+        let Some(lease) = self.config.lease else { return };
+        let mut until = begun_at + lease.span(self.config.election_timeout);
+        if self.config.has_bug(Bug::LeaseAsLongAsPromise) {
+            until = begun_at + self.config.election_timeout;
+        }
+        // Rule: a lease expires no later than the voters' promises. Otherwise reads could miss a new leader's writes.
+        assert!(until <= begun_at + self.config.election_timeout, "a lease outlasts its promises");
+        if let Role::Leader(leader) = &mut self.role {
+            leader.lease.until = leader.lease.until.max(until);
+        }
+    }
+
+    /// Returns how long after a leader's message this replica denies its vote to other nodes; 0 without leases.
+    pub(crate) fn promise_duration(&self) -> Micros {
+        self.config.lease.map_or(Micros(0), |_| self.config.election_timeout)
+    }
+
+    /// With leases, promises leader `to` not to help elect another node for one election timeout.
+    pub(crate) fn renew_promise(&mut self, now: Time, to: NodeId) {
+        if self.config.lease.is_some() {
+            let until = (now + self.config.election_timeout).max(self.vote_promise.until);
+            self.vote_promise = VotePromise { to: Some(to), until };
+        }
+    }
+
+    /// Whether `message` requests a vote that this replica must withhold to protect another leader's lease.
+    pub(crate) fn is_promised_to_another(&self, now: Time, message: &Message) -> bool {
+        let request = match message.body {
+            MessageBody::PreVote { .. } => true,
+            MessageBody::Vote { transfer, .. } => !transfer,
+            _ => false,
+        };
+        let free = self.config.has_bug(Bug::LeaseNeedsNoPromise);
+        request
+            && !free
+            && now < self.vote_promise.until
+            && self.vote_promise.to != Some(message.from)
+    }
+
+    /// Returns until when a leader's lease forbids this replica to campaign, or `None` if it is free to.
+    pub(crate) fn vote_withheld_until(&self, now: Time) -> Option<Time> {
+        let free = self.config.has_bug(Bug::LeaseNeedsNoPromise);
+        Some(self.vote_promise.until).filter(|&until| now < until && !free)
+    }
+}

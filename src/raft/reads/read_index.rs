@@ -1,0 +1,203 @@
+//! Linearizable reads without a log entry.
+//!
+//! A read may be served from any state that includes all entries committed when the read arrived. The leader knows
+//! that *read index*, provided that it still leads. A *round* of heartbeats to a quorum confirms that it does.
+//!
+//! ```text
+//!  follower ──ReadIndex──▶ leader: index := commit, round := next
+//!                          ──Heartbeat(round)──▶ quorum
+//!                          ◀─HeartbeatResponse(round)──
+//!  follower ◀─index─────── and its own reads: confirmed
+//! ```
+//!
+//! Reads under a lease need no round (`lease`), and a round need not go to every follower (`fast_quorum`). A
+//! response confirms all rounds up to its own, because it was sent after all of them began.
+//!
+//! Source: thesis, section 6.4.
+
+use sunstar_base::{Index, NodeId, Time};
+
+use crate::state::{NEVER, PendingRead, Progress, Raft, ReadOrigin, Role, quorum};
+use crate::types::{Bug, MessageBody, Output, ReadError, ReadState};
+
+impl Raft {
+    /// Starts a linearizable read: `Output::reads` will carry `context` and the index to wait for,
+    /// or `Output::reads_failed` will carry it. A follower asks its leader.
+    ///
+    /// # Errors
+    /// If no leader is known, or this leader has not committed in its term yet. Nothing was
+    /// started then.
+    pub fn read(&mut self, now: Time, context: u64, output: &mut Output) -> Result<(), ReadError> {
+        match &self.role {
+            Role::Leader(_) if self.holds_lease(now) && self.knows_all_commits() => {
+                let index = self.log.commit_index();
+                output.reads.push(ReadState { context, index });
+                Ok(())
+            }
+            Role::Leader(_) if self.may_serve_reads() => {
+                self.begin_read_round(now, ReadOrigin::Host(context), output);
+                Ok(())
+            }
+            Role::Leader(_) => Err(ReadError::NotReady),
+            Role::Follower(_) => self.forward_read(now, context, output),
+            Role::PreCandidate(_) | Role::Candidate(_) => Err(ReadError::NoLeader),
+        }
+    }
+
+    /// Whether an entry of this term is committed.
+    pub(crate) fn has_committed_in_term(&self) -> bool {
+        self.log.matches(self.log.commit_index(), self.hard_state.term)
+    }
+
+    /// Rule: a leader serves no read before it has committed in its term. Until then its commit index may be behind
+    /// its predecessor's, and a read could miss an acknowledged write (Raft, section 8; etcd#7331).
+    fn may_serve_reads(&self) -> bool {
+        self.has_committed_in_term() || self.config.has_bug(Bug::ReadsBeforeCommitInTerm)
+    }
+
+    /// Whether no other member can have a higher commit index than this leader.
+    fn knows_all_commits(&self) -> bool {
+        self.commit_upper_bound() <= self.log.commit_index()
+    }
+
+    fn begin_read_round(&mut self, now: Time, origin: ReadOrigin, output: &mut Output) {
+        assert!(self.may_serve_reads(), "a read before a commit in term {}", self.term());
+        self.wake(now);
+        self.refresh_read_targets(now);
+        let index = self.commit_upper_bound();
+        let Some((leader, sender)) = self.as_leader() else { return };
+        let round = leader.reads.begin(now, index, origin);
+        for peer in leader.peers.iter_mut().filter(|peer| leader.read_targets.includes(peer.node)) {
+            sender.send_heartbeat(peer, now, round, output);
+        }
+        self.confirm_reads(output);
+    }
+
+    /// Resends the latest round's heartbeats if reads are pending, because a new configuration may need other voters.
+    pub(crate) fn resend_read_round(&mut self, now: Time, output: &mut Output) {
+        let Some((leader, sender)) = self.as_leader() else { return };
+        if let Some(awaited) = leader.reads.awaited_round() {
+            let round = leader.reads.round();
+            for peer in leader.peers.iter_mut().filter(|p| p.round_acknowledged < awaited) {
+                sender.send_heartbeat(peer, now, round, output);
+            }
+        }
+    }
+
+    /// Completes every read whose heartbeat round a quorum has acknowledged.
+    ///
+    /// Rule: only responses to a read's own round or a later one count, by a number that the leader chooses.
+    /// Otherwise a delayed response could let a deposed leader serve a stale read (etcd#20418).
+    pub(crate) fn confirm_reads(&mut self, output: &mut Output) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        let (own, current) = (self.config.node, leader.reads.round());
+        let reached = |round: fn(&Progress) -> u64| {
+            let of = |node| match leader.peer(node) {
+                Some(peer) => round(peer),
+                None if node == own => current,
+                None => 0,
+            };
+            quorum::reached(&self.config.read_voters(self.membership.current()), of)
+        };
+        let Some(confirmed) = reached(|peer| peer.round_acknowledged) else { return };
+        assert!(confirmed <= current, "round {confirmed} confirmed, {current} begun");
+        let promised = reached(|peer| peer.round_promised);
+        let committed = self.log.commit_index();
+        let is_known = |read: &PendingRead| read.round <= confirmed && read.index <= committed;
+        while let Some(read) = self.take_read(is_known) {
+            if promised.is_some_and(|promised| read.round <= promised) {
+                self.renew_lease(read.begun_at);
+            }
+            self.choose_read_targets(read.round, read.begun_at);
+            self.finish_read(&read, true, output);
+        }
+    }
+
+    /// Fails all pending reads when the leader steps down. Call this before the term changes.
+    pub(crate) fn fail_read_rounds(&mut self, output: &mut Output) {
+        while let Some(read) = self.take_read(|_| true) {
+            self.finish_read(&read, false, output);
+        }
+    }
+
+    fn take_read(&mut self, wanted: impl Fn(&PendingRead) -> bool) -> Option<PendingRead> {
+        let Role::Leader(leader) = &mut self.role else { return None };
+        leader.reads.pending.pop_front_if(|read| wanted(read))
+    }
+
+    fn finish_read(&self, read: &PendingRead, confirmed: bool, output: &mut Output) {
+        assert!(
+            !confirmed || read.index <= self.commit_index(),
+            "reads uncommitted {}",
+            read.index
+        );
+        let index = confirmed.then_some(read.index);
+        match (read.origin, index) {
+            (ReadOrigin::Host(context), Some(index)) => {
+                output.reads.push(ReadState { context, index });
+            }
+            (ReadOrigin::Host(context), None) => output.reads_failed.push(context),
+            (ReadOrigin::Follower(node, request), index) => {
+                self.send(node, MessageBody::ReadIndexResponse { request, index }, output);
+            }
+        }
+    }
+
+    fn forward_read(
+        &mut self,
+        now: Time,
+        context: u64,
+        output: &mut Output,
+    ) -> Result<(), ReadError> {
+        let Some(leader) = self.leader().filter(|&leader| self.may_send_to(now, leader)) else {
+            self.look_for_leader(now, output);
+            return Err(ReadError::NoLeader);
+        };
+        self.init_request_ids(now);
+        let Role::Follower(follower) = &mut self.role else { return Err(ReadError::NoLeader) };
+        self.last_read_id += 1;
+        let request = self.last_read_id;
+        let hangs = self.config.has_bug(Bug::LostForwardedReadHangs);
+        let deadline = if hangs { NEVER } else { now + self.config.election_timeout };
+        follower.reads.push(request, context, deadline);
+        self.send_leader_request(leader, MessageBody::ReadIndex { request }, output);
+        Ok(())
+    }
+
+    pub(crate) fn handle_read_index(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        request: u64,
+        output: &mut Output,
+    ) {
+        if self.holds_lease(now) && self.knows_all_commits() {
+            let index = Some(self.log.commit_index());
+            self.send(from, MessageBody::ReadIndexResponse { request, index }, output);
+        } else if matches!(self.role, Role::Leader(_)) && self.may_serve_reads() {
+            self.begin_read_round(now, ReadOrigin::Follower(from, request), output);
+        } else {
+            let body = MessageBody::ReadIndexResponse { request, index: None };
+            return self.send(from, body, output);
+        }
+        self.notify_on_commit(from, self.log.commit_index(), output);
+    }
+
+    pub(crate) fn handle_read_index_response(
+        &mut self,
+        from: NodeId,
+        request: u64,
+        index: Option<Index>,
+        output: &mut Output,
+    ) {
+        let Role::Follower(follower) = &mut self.role else { return };
+        if follower.leader != Some(from) {
+            return;
+        }
+        let Some(context) = follower.reads.take(request) else { return };
+        match index {
+            Some(index) => output.reads.push(ReadState { context, index }),
+            None => output.reads_failed.push(context),
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Keeps request IDs distinct across restarts, for a host that supplies no random number at each start.
+//!
+//! Forwarded proposals, forwarded reads and surveys carry request IDs. If two *runs* of a replica (from one start
+//! to the next) used the same IDs, the leader would drop new proposals as duplicates, and a late response could
+//! match the wrong request. A replica is deterministic, so two runs with the same disk, seed and time differ only
+//! if the first run changes the disk before it sends a request.
+//!
+//! ```text
+//!   start: IDs are derived from the stored hard state H
+//!   first request ──▶ held ──▶ a later hard state than H is durable ──▶ requests are sent without delay
+//! ```
+//!
+//! - Usually the term has risen since the start, and nothing more is written.
+//! - Otherwise the vote is replaced by a *restart marker*: a reserved node ID that counts the runs within a term. Only a
+//!   follower that knows its leader does so. That term's election is over, and a marker is a vote for no node.
+//! - The replica learns that the write is durable from a message to itself in `Output::messages_after_durable`.
+//!
+//! The hard state never returns to an earlier value, so no two runs that sent a request started from the same one.
+//! Their IDs then collide no more often than random ones, once in 2³².
+//!
+//! # A disk that lost its hard state
+//! After `Doubt::Votes` or `Doubt::Blank` the counter is lost too. Therefore the IDs also depend on the seed, the
+//! stored log, the clock, and the terms, log positions and read rounds received from leaders. A survey gets a new
+//! ID once a leader is known, and a forwarded command is `Done` only if the committed entry has its checksum.
+//!
+//! A run that repeats an earlier one in all these inputs can still accept a delayed response to that run: a read is then
+//! stale, or recovery ends early. The likeliest case is a wiped replica that receives responses from the group's bootstrap
+//! before any leader's message. A different seed or start time rules this out, as does `Raft::with_life`.
+
+use sunstar_base::{NodeId, Term, Time};
+
+use crate::state::{RUN_ID_SHIFT, Raft, UnrecordedRun, hash_words, next_restart_marker};
+use crate::types::{Bug, MessageBody, Output};
+
+impl Raft {
+    /// Chooses the first ID of forwarded proposals and reads, unless it is already chosen.
+    pub(crate) fn init_request_ids(&mut self, now: Time) {
+        let Some(identity) = self.run_identity.as_mut().filter(|identity| !identity.ids_chosen)
+        else {
+            return;
+        };
+        identity.ids_chosen = true;
+        self.last_read_id = hash_words([identity.digest, now.0]) >> u32::BITS << RUN_ID_SHIFT;
+        self.forwarding.set_first_id(self.last_read_id);
+    }
+
+    /// Sends a request to the leader. Rule: the request waits until no restart can reuse its ID. Otherwise a late
+    /// response could match a different request, and confirm a stale read.
+    pub(crate) fn send_leader_request(
+        &mut self,
+        leader: NodeId,
+        body: MessageBody,
+        output: &mut Output,
+    ) {
+        assert_eq!(self.leader(), Some(leader), "{body:?} is not for the leader");
+        let Some(mut unrecorded) =
+            self.run_identity.as_mut().and_then(|identity| identity.unrecorded.take())
+        else {
+            return self.send(leader, body, output);
+        };
+        if self.hard_state == unrecorded.stored && !self.config.has_bug(Bug::LifeNotRecorded) {
+            self.hard_state.vote = Some(next_restart_marker(self.hard_state.vote));
+            output.hard_state = Some(self.hard_state);
+        }
+        let request = self.message(leader, body);
+        if self.config.has_bug(Bug::RequestBeforeLifeIsRecorded) {
+            return output.messages.push(request);
+        }
+        unrecorded.held_requests.push(request);
+        // Each request gets its own self-addressed token, because the host's transport may lose some.
+        let token = MessageBody::Survey { request: unrecorded.token };
+        output.messages_after_durable.push(self.message(self.config.node, token));
+        self.run_identity.as_mut().expect("it was unrecorded").unrecorded = Some(unrecorded);
+    }
+
+    /// Releases the held requests when the self-addressed token shows that the new hard state is durable.
+    pub(crate) fn handle_durability_token(&mut self, token: u64, output: &mut Output) {
+        self.release_requests_if(|unrecorded| unrecorded.token == token, output);
+    }
+
+    /// Releases the held requests if an entry of a new `term` is durable, since a restart then derives different IDs.
+    pub(crate) fn handle_durable_term(&mut self, term: Term, output: &mut Output) {
+        self.release_requests_if(|unrecorded| term > unrecorded.stored.term, output);
+    }
+
+    fn release_requests_if(
+        &mut self,
+        recorded: impl Fn(&UnrecordedRun) -> bool,
+        output: &mut Output,
+    ) {
+        let Some(identity) = &mut self.run_identity else { return };
+        if let Some(unrecorded) = identity.unrecorded.take_if(|unrecorded| recorded(unrecorded)) {
+            output.messages.extend(unrecorded.held_requests);
+        }
+    }
+}

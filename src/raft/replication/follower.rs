@@ -1,0 +1,218 @@
+//! The follower's side of replication: handling appends and heartbeats.
+//!
+//! Source: Raft, section 5.3 and figure 2, "`AppendEntries` RPC".
+
+use sunstar_base::{Index, NodeId, Term, Time};
+
+use crate::state::{Follower, Raft, Role, persist_entry};
+use crate::types::{Bug, Configuration, Entry, EntryKind, MessageBody, Output};
+
+impl Raft {
+    pub(crate) fn handle_append(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        (previous_index, previous_term): (Index, Term),
+        commit_index: Index,
+        entries: Vec<Entry>,
+        output: &mut Output,
+    ) {
+        if !self.is_well_formed(previous_index, previous_term, &entries) {
+            return;
+        }
+        if !self.accept_leader(now, from, output) {
+            return;
+        }
+        let committed = self.log.commit_index();
+        if previous_index < committed {
+            if self.config.has_bug(Bug::RefusesBelowCommit) {
+                return self.reject_append(
+                    from,
+                    previous_index.max(self.log.base_index()),
+                    previous_term,
+                    output,
+                );
+            }
+            // Committed entries always match the leader's. Their terms may be compacted here, and a rejection would
+            // make the leader retry for ever (scylla#9552).
+            return self.acknowledge(from, committed, output);
+        }
+        // Rule: the entry before the new ones must match. Otherwise two logs could share an entry but differ before it,
+        // which violates Log Matching.
+        if !self.log.matches(previous_index, previous_term) {
+            if (Index(1)..=self.follower().heartbeat_commit).contains(&previous_index) {
+                self.handle_lost_entries(now);
+            }
+            return self.reject_append(from, previous_index, previous_term, output);
+        }
+        let proven_index = previous_index.plus(entries.len() as u64);
+        let proven_term = entries.last().map_or(previous_term, |entry| entry.term);
+        if !self.append_new(entries, output) {
+            return;
+        }
+        assert!(self.log.matches(proven_index, proven_term), "logs differ at {proven_index}");
+        let follower = self.follower();
+        follower.proven_index = follower.proven_index.max(proven_index);
+        let (term, last_term) = (self.hard_state.term, self.log.last_term());
+        assert!(last_term <= term, "stores an entry of term {last_term} in {term}");
+        // Rule: a follower commits and acknowledges only the prefix that this append proves to match. Later entries
+        // may be a deposed leader's, and applying them would make replicas diverge (scylla#9965).
+        let tail = self.config.has_bug(Bug::FollowerCommitsItsTail);
+        let provable = if tail { self.log.last_index() } else { proven_index };
+        self.commit_to(commit_index.min(provable), output);
+        self.commit_from_peer_acks(output);
+        let whole = self.config.has_bug(Bug::AckOfWholeLog);
+        let matching = if whole { self.log.last_index() } else { proven_index };
+        self.acknowledge(from, matching, output);
+    }
+
+    pub(crate) fn handle_heartbeat(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        commit_index: Index,
+        round: u64,
+        output: &mut Output,
+    ) {
+        if !self.accept_leader(now, from, output) {
+            return;
+        }
+        if commit_index > self.log.last_index() {
+            self.handle_lost_entries(now);
+        }
+        let follower = self.follower();
+        follower.heartbeat_commit = follower.heartbeat_commit.max(commit_index);
+        // A heartbeat commits only entries that this replica has acknowledged. But a rolled-back disk may hold an earlier
+        // leader's entries at those indexes, unless an append has proven a match or the log ends in the current term.
+        let is_proven = commit_index <= follower.proven_index
+            || self.log.last_term() == self.hard_state.term
+            || self.config.has_bug(Bug::HeartbeatCommitsUnproven);
+        if is_proven && commit_index <= self.log.last_index() && !self.may_have_lost_data() {
+            self.commit_to(commit_index, output);
+        }
+        let commit_index = self.log.commit_index();
+        let promised = self.promise_duration();
+        let provisional = self.is_excluded_from_quorums();
+        let clock = now;
+        let body =
+            MessageBody::HeartbeatResponse { round, commit_index, promised, clock, provisional };
+        self.send(from, body, output);
+        self.report_state_ready(output);
+    }
+
+    /// Accepts `from` as this term's leader and resets the election timer. Returns false if the term has another leader.
+    fn accept_leader(&mut self, now: Time, from: NodeId, output: &mut Output) -> bool {
+        let election_at = now + self.election_timeout_after(Some(from));
+        let run = self.liveness.run_id(from);
+        self.waiters.extend_deadline(now + self.proposal_timeout());
+        match &mut self.role {
+            Role::Follower(follower) if follower.leader == Some(from) => {
+                follower.last_contact = now;
+                follower.election_at = election_at;
+                follower.leader_run_id = follower.leader_run_id.or(run);
+                follower.suspects_leader = false;
+            }
+            Role::Follower(follower) if follower.leader.is_some() => return false,
+            Role::Leader(_) => return false,
+            _ => self.become_follower(now, Some(from), output),
+        }
+        self.renew_promise(now, from);
+        true
+    }
+
+    /// Returns the follower state. Call this only after `accept_leader` has succeeded.
+    fn follower(&mut self) -> &mut Follower {
+        let Role::Follower(follower) = &mut self.role else {
+            unreachable!("it follows the sender")
+        };
+        follower
+    }
+
+    /// Appends the entries that the log lacks. Returns false, changing nothing, if timestamps would decrease.
+    ///
+    /// Rule: the log is truncated only at a conflicting term. Otherwise a delayed append could delete acknowledged entries.
+    fn append_new(&mut self, entries: Vec<Entry>, output: &mut Output) -> bool {
+        let always = self.config.has_bug(Bug::TruncatesWithoutConflict);
+        let known = |entry: &Entry| !always && self.log.matches(entry.index, entry.term);
+        let new_from = entries.iter().position(|entry| !known(entry));
+        let Some(new_from) = new_from else { return true };
+        let stamp_before = self.log.timestamp_at(entries[new_from].index.previous());
+        if stamp_before.is_some_and(|before| entries[new_from].timestamp < before) {
+            return false;
+        }
+        // Rule: a leader never truncates its log. Otherwise one index and term could identify two different entries.
+        assert!(matches!(self.role, Role::Follower(_)), "a {:?} truncates its log", self.role());
+        self.log.truncate_from(entries[new_from].index);
+        if !self.config.has_bug(Bug::ConfigurationNotRolledBack) {
+            // Rule: a truncated configuration is rolled back. Otherwise this replica would count the wrong voters.
+            self.membership.truncate_from(entries[new_from].index);
+            let kept = self.configuration_index();
+            assert!(kept <= self.log.last_index(), "keeps the truncated configuration {kept}");
+        }
+        for entry in entries.into_iter().skip(new_from) {
+            persist_entry(&entry, output);
+            self.membership.append(&entry);
+            self.log.append(entry);
+        }
+        true
+    }
+
+    pub(crate) fn acknowledge(&self, to: NodeId, match_index: Index, output: &mut Output) {
+        let last = self.log.last_index();
+        assert!(match_index <= last, "acknowledges {match_index}, but the log ends at {last}");
+        let response = self.message(to, self.acknowledgement(match_index));
+        if self.config.has_bug(Bug::AckBeforeDurable) {
+            return output.messages.push(response);
+        }
+        // Rule: entries are durable before they are acknowledged. Otherwise a crash could lose a committed entry.
+        output.messages_after_durable.push(response);
+        self.broadcast_ack(to, match_index, output);
+    }
+
+    /// Builds the `AppendResponse` that acknowledges the log up to `match_index`.
+    pub(crate) fn acknowledgement(&self, match_index: Index) -> MessageBody {
+        let (provisional, partial) = (self.is_excluded_from_quorums(), !self.is_state_ready());
+        MessageBody::AppendResponse { match_index, provisional, partial }
+    }
+
+    /// Rejects an append, with a hint: the last local entry at or before `rejected_index` whose term is at most `term`.
+    fn reject_append(&self, to: NodeId, rejected_index: Index, term: Term, output: &mut Output) {
+        let hint_index = rejected_index.min(self.log.last_index());
+        let hint_index = self.log.last_possible_match(hint_index, term);
+        let hint_term = self.log.term_at(hint_index).expect("at the base or after it");
+        // A hint of a later term would be probed and refused again, for ever.
+        let at_base = hint_index == self.log.base_index();
+        assert!(hint_term <= term || at_base, "hints at term {hint_term}, asked for {term}");
+        let provisional = self.may_have_lost_data();
+        let body = MessageBody::AppendReject { rejected_index, hint_index, hint_term, provisional };
+        if self.config.has_bug(Bug::RejectBeforeDurable) {
+            return output.messages.push(self.message(to, body));
+        }
+        output.messages_after_durable.push(self.message(to, body));
+    }
+
+    /// Whether a correct leader of this term could have sent `entries`. Malformed input must not reach the log's
+    /// assertions.
+    fn is_well_formed(
+        &self,
+        previous_index: Index,
+        previous_term: Term,
+        entries: &[Entry],
+    ) -> bool {
+        let mut index = previous_index;
+        let mut term = previous_term;
+        let mut timestamp = None;
+        for entry in entries {
+            let follows = index.0.checked_add(1) == Some(entry.index.0)
+                && entry.term >= term
+                && timestamp.is_none_or(|earlier| entry.timestamp >= earlier)
+                && (entry.kind != EntryKind::Configuration
+                    || Configuration::decode(&entry.payload).is_ok());
+            if !follows {
+                return false;
+            }
+            (index, term, timestamp) = (entry.index, entry.term, Some(entry.timestamp));
+        }
+        term <= self.hard_state.term
+    }
+}

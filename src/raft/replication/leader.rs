@@ -1,0 +1,296 @@
+//! The leader's side of replication: appending proposals, handling responses and advancing the commit index.
+//!
+//! The leader sends an entry while its own disk is still writing it (thesis, section 10.2.1). The next append or
+//! heartbeat carries the new commit index. Only a follower that forwarded a proposal or read gets an extra message
+//! with the commit index, unless followers compute it themselves (`counting`).
+//!
+//! Source: Raft, sections 5.3 and 5.4.2.
+
+use sunstar_base::{Bytes, Index, Micros, NodeId, Term, Time, WallTime};
+
+use crate::state::{ClockSample, HeartbeatAction, Raft, Role, persist_entry, quorum};
+use crate::types::{Bug, Entry, EntryKind, MessageBody, Output, ProposeError, SnapshotRequest};
+
+/// The fields of `MessageBody::HeartbeatResponse`.
+pub(crate) struct HeartbeatAck {
+    pub(crate) round: u64,
+    pub(crate) commit_index: Index,
+    pub(crate) promised: Micros,
+    pub(crate) clock: Time,
+    pub(crate) provisional: bool,
+}
+
+/// The fields of `MessageBody::AppendResponse`.
+pub(crate) struct AppendAck {
+    pub(crate) match_index: Index,
+    pub(crate) provisional: bool,
+    pub(crate) partial: bool,
+}
+
+/// The fields of `MessageBody::AppendReject`.
+pub(crate) struct AppendRejection {
+    pub(crate) rejected_index: Index,
+    pub(crate) hint_index: Index,
+    pub(crate) hint_term: Term,
+    pub(crate) provisional: bool,
+}
+
+impl Raft {
+    /// Appends a command to the leader's log and starts replicating it. Returns the entry's term and index. Its
+    /// timestamp is `wall`, or just after the previous entry's if that is later.
+    ///
+    /// # Errors
+    /// If this replica does not lead, or too many uncommitted bytes wait for a quorum already.
+    /// The command is then not in the log and never will be.
+    pub fn propose(
+        &mut self,
+        now: Time,
+        wall: WallTime,
+        payload: Bytes,
+        output: &mut Output,
+    ) -> Result<(Term, Index), ProposeError> {
+        let Role::Leader(leader) = &self.role else {
+            return Err(ProposeError::NotLeader { leader: self.leader() });
+        };
+        if let Some(transfer) = &leader.transfer {
+            return Err(ProposeError::NotLeader { leader: Some(transfer.to) });
+        }
+        let waiting = self.log.uncommitted_bytes();
+        // A payload above the limit is accepted if nothing else is pending. Otherwise it could never be proposed.
+        if waiting > 0 && waiting + payload.len() > self.config.uncommitted_bytes_max {
+            return Err(ProposeError::Overloaded);
+        }
+        let (term, index) = (self.hard_state.term, self.log.last_index().next());
+        let timestamp = self.log.next_timestamp(wall);
+        let kind = EntryKind::Command;
+        self.append_as_leader(Entry { term, index, timestamp, kind, payload }, output);
+        self.send_appends_to_all(now, output);
+        Ok((term, index))
+    }
+
+    /// Appends a new entry to this leader's log, and outputs it to be persisted.
+    pub(crate) fn append_as_leader(&mut self, entry: Entry, output: &mut Output) {
+        let Role::Leader(leader) = &mut self.role else { unreachable!("only a leader appends") };
+        assert_eq!(entry.term, self.hard_state.term, "a leader appends in its own term");
+        // Followers would drop an entry with a decreasing timestamp, and replication would stall.
+        assert!(entry.timestamp >= self.log.last_timestamp(), "log time falls at {}", entry.index);
+        self.membership.append(&entry);
+        if self.config.has_bug(Bug::LeaderCountsUnwritten) {
+            leader.durable_index = entry.index;
+        }
+        persist_entry(&entry, output);
+        self.log.append(entry);
+    }
+
+    /// Counts this replica's own copy of the log up to `index`, now that it is durable.
+    ///
+    /// Rule: only durable entries count, or a crash could lose a committed entry. The completion must be of the current
+    /// term, whose entries are never replaced. Otherwise it could refer to an entry that has since been overwritten.
+    pub(crate) fn handle_appended(
+        &mut self,
+        now: Time,
+        term: Term,
+        index: Index,
+        output: &mut Output,
+    ) {
+        self.handle_durable_term(term, output);
+        let last = self.log.last_index();
+        if term != self.hard_state.term && !self.config.has_bug(Bug::CompletionOfAnyTerm) {
+            return;
+        }
+        let own = self.config.node;
+        if !self.may_have_lost_data() {
+            self.record_peer_ack(own, index, output);
+        }
+        let Role::Leader(leader) = &mut self.role else { return };
+        assert!(index <= last, "durable up to {index}, but the log ends at {last}");
+        leader.durable_index = leader.durable_index.max(index);
+        if self.config.has_bug(Bug::LateCompletionTakesBack) {
+            leader.durable_index = index;
+        }
+        self.broadcast_ack(own, index, output);
+        self.maybe_commit(now, output);
+    }
+
+    /// Advances the commit index to the highest entry of the current term that is durable on a quorum.
+    pub(crate) fn maybe_commit(&mut self, now: Time, output: &mut Output) {
+        let Role::Leader(leader) = &self.role else { return };
+        let own = self.config.node;
+        let matched = |node| {
+            if node == own {
+                return leader.durable_index;
+            }
+            leader.peer(node).map_or(Index::ZERO, |peer| peer.counted_index)
+        };
+        let members = self.config.commit_voters(self.membership.current());
+        let Some(index) = quorum::reached(&members, matched) else { return };
+        let before = self.log.commit_index();
+        // Rule: entries of earlier terms never commit by counting replicas. A later leader could still overwrite them,
+        // even on a majority (Raft, section 5.4.2, figure 8).
+        let any_term = self.config.has_bug(Bug::OldTermsCommitByCounting);
+        if index > before && (any_term || self.log.matches(index, self.hard_state.term)) {
+            self.commit_to(index, output);
+            assert!(any_term || self.has_committed_in_term(), "commits {index} of an earlier term");
+            self.confirm_reads(output);
+            self.continue_reconfiguration(now, before, output);
+            if let Some((leader, sender)) = self.as_leader() {
+                leader.peers.iter_mut().for_each(|peer| sender.announce_if_awaited(peer, output));
+            }
+        }
+    }
+
+    /// Arranges to notify `follower` as soon as `index` commits, because a client on that node is waiting.
+    pub(crate) fn notify_on_commit(&mut self, follower: NodeId, index: Index, output: &mut Output) {
+        if self.config.counts_everywhere || self.config.has_bug(Bug::CommitWaitsForHeartbeat) {
+            return;
+        }
+        let Some((leader, sender)) = self.as_leader() else { return };
+        if let Some(peer) = leader.peer_mut(follower) {
+            peer.awaited_commit = peer.awaited_commit.max(index);
+            sender.announce_if_awaited(peer, output);
+        }
+    }
+
+    pub(crate) fn handle_append_response(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        AppendAck { match_index, provisional, partial }: AppendAck,
+        output: &mut Output,
+    ) {
+        let counts = !provisional || self.config.has_bug(Bug::ProvisionalAcksCount);
+        if counts {
+            self.record_peer_ack(from, match_index, output);
+        }
+        let Some((leader, sender)) = self.as_leader() else { return };
+        let Some(peer) = leader.peer_mut(from) else { return };
+        // An acknowledgement beyond the leader's log is invalid. Counting it could commit unreplicated entries.
+        if match_index > sender.log.last_index() {
+            return;
+        }
+        peer.record_response(now, !counts);
+        let advanced = counts && peer.count_ack(match_index);
+        if counts && !partial {
+            peer.state_ready_index = peer.state_ready_index.max(match_index);
+        }
+        peer.acknowledge(now, match_index, sender.log.resumable_from());
+        sender.send_appends(peer, now, output);
+        if advanced {
+            self.maybe_commit(now, output);
+            self.advance_transfer(from, output);
+        }
+        self.promote_if_caught_up(now, output);
+        // A follower that was being probed when the entry committed has not been sent the commit index yet.
+        if let Some((leader, sender)) = self.as_leader()
+            && let Some(peer) = leader.peer_mut(from)
+        {
+            sender.announce_if_awaited(peer, output);
+        }
+    }
+
+    pub(crate) fn handle_append_reject(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        AppendRejection { rejected_index, hint_index, hint_term, provisional }: AppendRejection,
+        output: &mut Output,
+    ) {
+        let Some((leader, sender)) = self.as_leader() else { return };
+        let Some(peer) = leader.peer_mut(from) else { return };
+        peer.record_response(now, provisional);
+        let resume_after = sender.log.last_possible_match(hint_index, hint_term);
+        if sender.config.has_bug(Bug::RefusalBelowMatch) {
+            peer.next_index = resume_after.next();
+        }
+        if provisional {
+            peer.lower_match_index(resume_after);
+        }
+        if peer.awaits_snapshot() && !sender.config.has_bug(Bug::LostSnapshotStaysLost) {
+            // The follower is reachable but still needs a snapshot, so an earlier one may have been lost.
+            output.snapshots.push(SnapshotRequest { to: from });
+        } else if peer.reject(rejected_index, resume_after) {
+            sender.send_appends(peer, now, output);
+        } else if sender.config.has_bug(Bug::RefusedProbeIsRepeated) && peer.is_probing() {
+            sender.announce_commit(peer, output);
+        }
+    }
+
+    pub(crate) fn handle_heartbeat_response(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        HeartbeatAck { round, commit_index, promised, clock, provisional }: HeartbeatAck,
+        output: &mut Output,
+    ) {
+        let Some((leader, sender)) = self.as_leader() else { return };
+        let current_round = leader.reads.round();
+        let begun_at = leader.reads.begun_at(round);
+        let any = sender.config.has_bug(Bug::AnyAnswerConfirmsReads);
+        let round = if any { current_round } else { round };
+        let Some(peer) = leader.peer_mut(from) else { return };
+        peer.record_response(now, provisional);
+        peer.reported_commit = commit_index;
+        let within_drift = sender.config.lease.is_some_and(|lease| {
+            let sample = ClockSample { received_at: now, clock };
+            peer.drift.compare(sample, begun_at, lease, sender.config.election_timeout)
+                || sender.config.has_bug(Bug::ClocksNotCompared)
+        });
+        let interval = sender.config.heartbeat_interval;
+        let lost = sender.config.has_bug(Bug::LostAppendsStayLost);
+        if !lost && peer.heartbeat_answered(now, interval) == HeartbeatAction::Probe {
+            sender.send_probe(peer, now, output);
+        }
+        sender.send_appends(peer, now, output);
+        if !provisional && round <= current_round && round > peer.round_acknowledged {
+            peer.round_acknowledged = round;
+            if within_drift && promised >= sender.config.election_timeout {
+                peer.round_promised = round;
+            }
+            self.confirm_reads(output);
+            if self.config.has_bug(Bug::LeaseFromReceipt) {
+                self.renew_lease(now);
+            }
+        }
+    }
+
+    pub(crate) fn send_appends_to_all(&mut self, now: Time, output: &mut Output) {
+        self.wake(now);
+        let Some((leader, sender)) = self.as_leader() else { return };
+        for peer in &mut leader.peers {
+            sender.send_appends(peer, now, output);
+        }
+    }
+
+    pub(crate) fn send_due_heartbeats(&mut self, now: Time, output: &mut Output) {
+        let Some((leader, sender)) = self.as_leader() else { return };
+        let (round, awaited) = (leader.reads.round(), leader.reads.awaited_round());
+        let asked = leader.timeout_now_target();
+        for peer in &mut leader.peers {
+            if now >= peer.heartbeat_due(sender.config.heartbeat_interval, awaited) {
+                sender.send_heartbeat(peer, now, round, output);
+                // A configuration entry may have been appended since the first `TimeoutNow`.
+                let has_everything = peer.is_caught_up(sender.log.last_index());
+                let repeats = !sender.config.has_bug(Bug::LostTransferHangs);
+                if asked == Some(peer.node) && has_everything && repeats {
+                    output.messages.push(sender.message(peer.node, MessageBody::TimeoutNow));
+                }
+            }
+        }
+    }
+
+    /// Probes a follower again after its connection was reset, and drops the reads that it forwarded.
+    pub(crate) fn reset_progress(&mut self, now: Time, node: NodeId, output: &mut Output) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.reads.drop_forwarded_by(node);
+            if leader.peer(node).is_none() {
+                return;
+            }
+        }
+        self.wake(now);
+        let Some((leader, sender)) = self.as_leader() else { return };
+        if let Some(peer) = leader.peer_mut(node) {
+            peer.reset(sender.log.range());
+            sender.send_appends(peer, now, output);
+        }
+    }
+}

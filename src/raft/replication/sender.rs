@@ -1,0 +1,137 @@
+//! Builds the leader's appends and heartbeats for one follower.
+
+use sunstar_base::{Index, NodeId, Term, Time};
+
+use crate::state::{Progress, Sender};
+use crate::types::{Bug, Entry, Message, MessageBody, Output, SnapshotRequest};
+
+impl Sender<'_> {
+    /// Sends a follower its next append, if the in-flight window allows. Further appends wait for the response, so
+    /// that catching up a lagging follower does not stall either node.
+    pub(crate) fn send_appends(&self, peer: &mut Progress, now: Time, output: &mut Output) {
+        self.extend_last_append(peer, output);
+        if !peer.may_send(self.config) {
+            return;
+        }
+        let previous_index = peer.next_index.previous();
+        let Some(previous_term) = self.log.term_at(previous_index) else {
+            if self.config.has_bug(Bug::ForgottenEntriesNeedNoSnapshot) {
+                return;
+            }
+            return self.fetch(peer, now, output);
+        };
+        if self.log.is_unloaded(peer.next_index) {
+            return self.fetch(peer, now, output);
+        }
+        if previous_index == self.log.last_index() && !peer.is_probing() {
+            return;
+        }
+        let (bytes_max, entries_max) =
+            (self.config.message_bytes_max, self.config.message_entries_max);
+        let mut entries = Vec::new();
+        let bytes = self.log.read(peer.next_index, bytes_max, entries_max, &mut entries);
+        let last_index = previous_index.plus(entries.len() as u64);
+        peer.append_sent(now, last_index, bytes);
+        peer.commit_sent(self.log.commit_index().min(last_index));
+        let append = self.append(previous_index, previous_term, entries);
+        output.messages.push(self.message(peer.node, append));
+    }
+
+    /// Sends the commit index to a follower that is waiting for it, unless an earlier message carried it.
+    pub(crate) fn announce_if_awaited(&self, peer: &mut Progress, output: &mut Output) {
+        let index = self.log.commit_index().min(peer.next_index.previous());
+        if peer.awaits_commit(index) && index >= self.log.base_index() {
+            peer.commit_sent(index);
+            self.announce_commit(peer, output);
+        }
+    }
+
+    /// Sends an empty append, whose response shows whether the appends or the snapshot in flight have arrived.
+    pub(crate) fn send_probe(&self, peer: &mut Progress, now: Time, output: &mut Output) {
+        let next = peer.next_index;
+        if next > self.log.base_index() || self.log.is_only_on_disk(next) && !peer.awaits_snapshot()
+        {
+            self.announce_commit(peer, output);
+        } else if peer.awaits_snapshot() {
+            output.messages.push(self.empty_append_at_base(peer.node));
+        } else {
+            Self::request_snapshot(peer, now, output);
+        }
+    }
+
+    /// Sends the commit index in an empty append.
+    pub(crate) fn announce_commit(&self, peer: &Progress, output: &mut Output) {
+        let previous_index = peer.next_index.previous();
+        let append = match self.known_term(peer, previous_index) {
+            Some(term) => self.empty_append(peer.node, (previous_index, term)),
+            None => self.empty_append_at_base(peer.node),
+        };
+        output.messages.push(append);
+    }
+
+    fn empty_append_at_base(&self, to: NodeId) -> Message {
+        let index = self.log.base_index();
+        let term = self.log.term_at(index).expect("the base's is known");
+        self.empty_append(to, (index, term))
+    }
+
+    fn empty_append(&self, to: NodeId, (previous_index, previous_term): (Index, Term)) -> Message {
+        self.message(to, self.append(previous_index, previous_term, Vec::new()))
+    }
+
+    /// Sends a heartbeat. Rule: its commit index is capped at the follower's match index. Otherwise the follower
+    /// could commit a conflicting entry from an earlier leader (scylla#10578).
+    pub(crate) fn send_heartbeat(
+        &self,
+        peer: &mut Progress,
+        now: Time,
+        round: u64,
+        output: &mut Output,
+    ) {
+        let (matched, last) = (peer.match_index, self.log.last_index());
+        assert!(matched <= last, "{} matches {matched}, but the log ends at {last}", peer.node);
+        let answered = peer.round_acknowledged;
+        assert!(answered <= round, "{} answered round {answered} before {round}", peer.node);
+        peer.heartbeat_sent(now);
+        let unproven = self.config.has_bug(Bug::HeartbeatCommitsUnproven);
+        let proven = if unproven { self.log.last_index() } else { peer.match_index };
+        let commit_index = self.log.commit_index().min(proven);
+        if !peer.in_doubt {
+            peer.commit_sent(commit_index);
+        }
+        let body = MessageBody::Heartbeat { commit_index, round };
+        output.messages.push(self.message(peer.node, body));
+    }
+
+    pub(crate) fn append(
+        &self,
+        previous_index: Index,
+        previous_term: Term,
+        entries: Vec<Entry>,
+    ) -> MessageBody {
+        self.assert_well_formed((previous_index, previous_term), &entries);
+        let commit_index = self.log.commit_index();
+        MessageBody::Append { previous_index, previous_term, commit_index, entries }
+    }
+
+    /// Asserts what the follower's `is_well_formed` checks, for the first and last entry only. The entries between
+    /// were checked when they entered the log.
+    fn assert_well_formed(&self, (index, term): (Index, Term), entries: &[Entry]) {
+        assert!(term <= self.term, "an append after term {term} in {}", self.term);
+        let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
+        assert_eq!(first.index, index.next(), "a gap before an append");
+        assert_eq!(last.index, index.plus(entries.len() as u64), "a gap in an append");
+        assert!(first.term >= term, "sends term {} after {term}", first.term);
+        assert!(last.term <= self.term, "sends term {} in {}", last.term, self.term);
+    }
+
+    pub(crate) fn request_snapshot(peer: &mut Progress, now: Time, output: &mut Output) {
+        peer.become_snapshot(now);
+        output.snapshots.push(SnapshotRequest { to: peer.node });
+    }
+
+    pub(crate) fn message(&self, to: NodeId, body: MessageBody) -> Message {
+        assert_ne!(to, self.config.node, "a leader replicates to itself");
+        Message { from: self.config.node, to, term: self.term, body }
+    }
+}

@@ -1,0 +1,104 @@
+//! The effect of snapshots on the log. The host takes, transfers and loads the snapshots themselves.
+//!
+//! A follower whose next entry is neither in memory nor on disk (`old_entries`) is listed in `Output::snapshots`.
+//! Until the host reports failure or the follower acknowledges an index from which replication can resume, the
+//! leader sends it only heartbeats and one probe per interval. Each rejected probe repeats the snapshot request, so
+//! the leader recovers from a lost snapshot or acknowledgement.
+
+use sunstar_base::{Index, NodeId, Time};
+
+use crate::state::{Membership, Raft, Role};
+use crate::types::{Bug, Output, SnapshotMeta};
+
+impl Raft {
+    /// Whether a snapshot up to `index` would advance this replica. Check this just before replacing the state
+    /// machine, because the log may have caught up during the transfer.
+    pub fn wants_snapshot(&self, index: Index) -> bool {
+        let leads = matches!(self.role, Role::Leader(_));
+        let any = self.config.has_bug(Bug::OldSnapshotInstalled);
+        !leads && (any || index > self.log.commit_index())
+    }
+
+    /// Returns the earliest position from which a follower that needs a snapshot can resume, for a host whose
+    /// snapshots hold no state. This is the newest snapshot's position or, if the follower has already reached
+    /// that, the position before the first entry in memory.
+    pub fn place_for(&self, follower: NodeId) -> SnapshotMeta {
+        let leader = if let Role::Leader(leader) = &self.role { Some(leader) } else { None };
+        let peer = leader.and_then(|leader| leader.peer(follower));
+        let snapshot = self.log.snapshot();
+        if peer.is_none_or(|peer| peer.match_index < snapshot.index) {
+            return snapshot.clone();
+        }
+        self.log.base(self.membership.at(self.log.base_index()).clone())
+    }
+
+    /// Discards the entries before `keep_from`, after the host has taken a snapshot.
+    pub(crate) fn handle_compacted(&mut self, snapshot: SnapshotMeta, keep_from: Index) {
+        self.log.compact(snapshot, keep_from);
+        self.membership.discard_before(self.log.base_index());
+    }
+
+    /// Resets the log and configuration after the host has installed a snapshot from the leader.
+    ///
+    /// # Panics
+    /// Unless `wants_snapshot` is true.
+    pub(crate) fn handle_snapshot_installed(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        snapshot: SnapshotMeta,
+        output: &mut Output,
+    ) {
+        let index = snapshot.index;
+        // Rule: an installed snapshot is beyond the commit index. An older one would undo applied entries.
+        assert!(self.wants_snapshot(index), "{:?} with {index}", self.role());
+        if snapshot.term > self.hard_state.term {
+            // This replica has not seen the snapshot's term yet, or lost that term in a crash.
+            self.adopt_term(now, snapshot.term, None, output);
+        }
+        self.resolve_waiters_by_snapshot(&snapshot, output);
+        if !self.config.has_bug(Bug::SnapshotWithoutConfiguration) {
+            self.membership = Membership::new(index, snapshot.configuration.clone());
+        }
+        if self.config.has_bug(Bug::SnapshotKeepsTheLog) {
+            self.log.reset_to_snapshot(snapshot, true);
+        } else {
+            self.log.restore(snapshot);
+        }
+        self.log.after(index).for_each(|entry| self.membership.append(entry));
+        let (term, last_term) = (self.hard_state.term, self.log.last_term());
+        assert!(last_term <= term, "a snapshot leaves an entry of term {last_term} in {term}");
+        // Pending writes are obsolete. The retained entries are output again, so that the host can start a new log.
+        output.entries.clear();
+        output.entries.extend(self.log.after(index).cloned());
+        // The snapshot already includes the entries that were waiting to be applied.
+        output.committed.clear();
+        self.abandon_waiters_if_removed(output);
+        let leader = self.leader().unwrap_or(from);
+        self.extend_election_timer(now);
+        self.acknowledge(leader, index, output);
+    }
+
+    /// Acknowledges the commit index to a leader that sent an unneeded snapshot. Committed entries always match its log.
+    pub(crate) fn handle_snapshot_refused(&self, from: NodeId, output: &mut Output) {
+        if self.leader() == Some(from) && from != self.config.node {
+            self.acknowledge(from, self.log.commit_index(), output);
+        }
+    }
+
+    /// Gives the leader a full election timeout from now, after a snapshot was loaded or recovery has ended.
+    pub(crate) fn extend_election_timer(&mut self, now: Time) {
+        let election_at = now + self.random_election_timeout();
+        if let Role::Follower(follower) = &mut self.role {
+            follower.election_at = follower.election_at.max(election_at);
+        }
+    }
+
+    pub(crate) fn handle_snapshot_failed(&mut self, now: Time, to: NodeId) {
+        let Some((leader, sender)) = self.as_leader() else { return };
+        let lost = sender.config.has_bug(Bug::LostSnapshotStaysLost);
+        if let Some(peer) = leader.peer_mut(to).filter(|_| !lost) {
+            peer.snapshot_failed(now, sender.log.range());
+        }
+    }
+}

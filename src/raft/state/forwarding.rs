@@ -1,0 +1,145 @@
+//! Tracks forwarded proposals: pending requests on the sender, and duplicates on the receiver.
+
+use std::collections::VecDeque;
+
+use sunstar_base::{NodeId, Term, Time};
+
+use super::Waiter;
+use crate::types::{Outcome, Output};
+
+/// A replica's state as both sender and receiver of forwarded proposals. It survives role changes.
+#[derive(Debug)]
+pub(crate) struct Forwarding {
+    /// The ID of the last request sent. Its upper bits change with every restart.
+    last_request_id: u64,
+    /// The unanswered requests, in order of ID and deadline.
+    pub(crate) pending: VecDeque<PendingProposal>,
+    /// The term in which this process started. Requests up to this term may have been accepted before the restart.
+    pub(crate) startup_term: Term,
+    /// The IDs of received requests for each sending process, the most recently active last.
+    seen: VecDeque<SeenRequests>,
+}
+
+#[derive(Debug)]
+pub(crate) struct PendingProposal {
+    request: u64,
+    leader: NodeId,
+    waiter: Waiter,
+    deadline: Time,
+}
+
+/// The request IDs received from one sender between two of its restarts.
+#[derive(Debug)]
+struct SeenRequests {
+    sender: NodeId,
+    run_id: u64,
+    window: DedupWindow,
+}
+
+/// A sliding bitmap of the most recent request IDs received.
+#[derive(Debug)]
+struct DedupWindow {
+    newest: u64,
+    /// Bit `n` is set if request `newest - n` was received.
+    seen_bits: u128,
+}
+
+impl Forwarding {
+    /// Creates the state. `first_request` must be below 2⁶³, and differ at every restart of this node.
+    pub(crate) fn new(first_request: u64, startup_term: Term) -> Self {
+        let (pending, seen) = (VecDeque::new(), VecDeque::new());
+        Self { last_request_id: first_request, pending, startup_term, seen }
+    }
+
+    /// Sets where request IDs begin. Call this before any request is sent.
+    pub(crate) fn set_first_id(&mut self, first_request: u64) {
+        assert!(self.pending.is_empty(), "renumbers requests that are in flight");
+        self.last_request_id = first_request;
+    }
+
+    /// Returns when the oldest pending request times out.
+    pub(crate) fn deadline(&self) -> Time {
+        self.pending.front().map_or(Time(u64::MAX), |pending| pending.deadline)
+    }
+
+    /// Resolves timed-out requests as `Unknown`. Returns whether there were any.
+    pub(crate) fn expire(&mut self, now: Time, output: &mut Output) -> bool {
+        let before = self.pending.len();
+        while let Some(pending) = self.pending.pop_front_if(|pending| pending.deadline <= now) {
+            pending.waiter.report(Outcome::Unknown, output);
+        }
+        self.pending.len() < before
+    }
+
+    /// Resolves all requests to `leader` as `Unknown`, after its connection was reset.
+    pub(crate) fn reset(&mut self, leader: NodeId, output: &mut Output) {
+        self.pending.retain(|pending| {
+            let lost = pending.leader == leader;
+            if lost {
+                pending.waiter.report(Outcome::Unknown, output);
+            }
+            !lost
+        });
+    }
+
+    pub(crate) fn add_pending(&mut self, leader: NodeId, waiter: Waiter, deadline: Time) -> u64 {
+        self.last_request_id += 1;
+        let request = self.last_request_id;
+        self.pending.push_back(PendingProposal { request, leader, waiter, deadline });
+        request
+    }
+
+    /// Removes the pending request that a response matches. Responses may be reordered or duplicated.
+    pub(crate) fn take(&mut self, from: NodeId, request: u64) -> Option<Waiter> {
+        let at = self.pending.binary_search_by_key(&request, |pending| pending.request).ok()?;
+        self.pending.get(at).filter(|pending| pending.leader == from)?;
+        self.pending.remove(at).map(|pending| pending.waiter)
+    }
+
+    /// Records a received request. Returns whether it is definitely not a duplicate.
+    pub(crate) fn record_if_new(&mut self, sender: NodeId, request: u64) -> bool {
+        let run_id = request >> RUN_ID_SHIFT;
+        let known = |seen: &SeenRequests| (seen.sender, seen.run_id) == (sender, run_id);
+        let Some(at) = self.seen.iter().rposition(known) else {
+            if self.seen.len() == SENDER_RUNS_MAX {
+                self.seen.pop_front();
+            }
+            let window = DedupWindow { newest: request, seen_bits: 1 };
+            self.seen.push_back(SeenRequests { sender, run_id, window });
+            return true;
+        };
+        let mut seen = self.seen.remove(at).expect("found just now");
+        let new = seen.window.mark(request);
+        self.seen.push_back(seen);
+        new
+    }
+}
+
+impl DedupWindow {
+    /// Records a request ID. Returns false if it is a duplicate, or too old to check.
+    fn mark(&mut self, number: u64) -> bool {
+        if let Some(ahead) = number.checked_sub(self.newest).filter(|&ahead| ahead > 0) {
+            let shift = u32::try_from(ahead).unwrap_or(DEDUP_WINDOW);
+            self.seen_bits = self.seen_bits.checked_shl(shift).unwrap_or(0) | 1;
+            self.newest = number;
+            return true;
+        }
+        let back = u32::try_from(self.newest - number).unwrap_or(DEDUP_WINDOW);
+        let Some(mark) = 1_u128.checked_shl(back) else { return false };
+        let new = self.seen_bits & mark == 0;
+        self.seen_bits |= mark;
+        new
+    }
+}
+
+/// How many request IDs a leader tracks per sender. A request that is reordered by more is dropped.
+const DEDUP_WINDOW: u32 = u128::BITS;
+
+/// How many sending processes are tracked to detect duplicate proposals.
+const SENDER_RUNS_MAX: usize = 64;
+
+/// The bits of a request ID from this position up identify the process that sent it, and change at a restart.
+pub(crate) const RUN_ID_SHIFT: u32 = 31;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,522 @@
+//! The in-memory part of a replica's log, with its commit and apply cursors.
+//!
+//! ```text
+//!   discarded      base  first      applied   applying    commit            last
+//!   ───────────────┤     ├──────────┬────┼────────┼───────┤                 │
+//!                        └ entries in memory ───────────────────────────────┘
+//!                             snapshot
+//! ```
+//!
+//! `base ≤ applied ≤ applying ≤ commit ≤ last`, and `snapshot ≤ applied`. Applied entries are retained for slightly
+//! lagging followers, which would otherwise need a snapshot or a disk read (`old_entries`). The host holds the
+//! entries between `applied` and `applying`; `emit_committed` bounds their size.
+
+use std::collections::VecDeque;
+use std::ops::RangeInclusive;
+
+use sunstar_base::{Index, Term, WallTime};
+
+use super::LogRange;
+use crate::types::{Configuration, ENTRY_OVERHEAD_BYTES, Entry, Output, SnapshotMeta};
+
+/// The log of one replica.
+#[derive(Debug)]
+pub(crate) struct Log {
+    /// The position before the first entry in memory. Moved by `compact`, `evict` and `restore`; at most `applied_index`.
+    base: EntryMeta,
+    /// The first index that the host can read back from disk; `None` if it reads nothing back. Set by `evict`.
+    stored_from: Option<Index>,
+    /// The consecutive entries after `base`. Their terms never decrease.
+    entries: VecDeque<SizedEntry>,
+    /// The newest snapshot, which is sent to a follower whose next entry has been compacted.
+    snapshot: SnapshotMeta,
+    /// The highest index known to be committed. Never decreases; `commit_index <= last_index`.
+    commit_index: Index,
+    /// The highest index passed to the host to apply. Advanced by `emit_committed`; `applying_index <= commit_index`.
+    applying_index: Index,
+    /// The highest index that the host has reported as applied. Never decreases; `applied_index <= applying_index`.
+    applied_index: Index,
+    /// The first and last entry whose payloads are still on disk after a restart. Both are after `applying_index`.
+    /// The `payload_sum` of such entries counts the real payloads, not the placeholders.
+    unloaded: Option<(Index, Index)>,
+}
+
+/// An entry in memory.
+#[derive(Debug)]
+struct SizedEntry {
+    entry: Entry,
+    /// The running total of payload bytes, including this entry.
+    payload_sum: u64,
+}
+
+/// An entry's metadata, which remains available for the last discarded entry.
+#[derive(Clone, Copy, Debug)]
+struct EntryMeta {
+    index: Index,
+    term: Term,
+    timestamp: WallTime,
+    /// The running total of payload bytes from an arbitrary origin, so that a range's size is one subtraction.
+    payload_sum: u64,
+}
+
+impl EntryMeta {
+    fn from_snapshot(snapshot: &SnapshotMeta, payload_sum: u64) -> Self {
+        let SnapshotMeta { index, term, timestamp, .. } = *snapshot;
+        Self { index, term, timestamp, payload_sum }
+    }
+}
+
+impl From<&SizedEntry> for EntryMeta {
+    fn from(sized: &SizedEntry) -> Self {
+        let Entry { index, term, timestamp, .. } = sized.entry;
+        Self { index, term, timestamp, payload_sum: sized.payload_sum }
+    }
+}
+
+impl Log {
+    /// Rebuilds the log from disk. The commit index is not persisted, so it restarts at the snapshot.
+    ///
+    /// # Panics
+    /// If the entries are not consecutive after the snapshot.
+    pub(crate) fn new(snapshot: SnapshotMeta, entries: Vec<Entry>) -> Self {
+        let mut log = Self {
+            base: EntryMeta::from_snapshot(&snapshot, 0),
+            stored_from: None,
+            entries: VecDeque::with_capacity(entries.len()),
+            commit_index: snapshot.index,
+            applying_index: snapshot.index,
+            applied_index: snapshot.index,
+            unloaded: None,
+            snapshot,
+        };
+        for entry in entries {
+            log.append(entry);
+        }
+        log
+    }
+
+    pub(crate) fn base_index(&self) -> Index {
+        self.base.index
+    }
+
+    /// The newest snapshot.
+    pub(crate) fn snapshot(&self) -> &SnapshotMeta {
+        &self.snapshot
+    }
+
+    /// Returns the position before the first entry in memory, as snapshot metadata.
+    pub(crate) fn base(&self, configuration: Configuration) -> SnapshotMeta {
+        let EntryMeta { index, term, timestamp, .. } = self.base;
+        SnapshotMeta { index, term, timestamp, configuration }
+    }
+
+    pub(crate) fn first_index(&self) -> Index {
+        self.base.index.next()
+    }
+
+    pub(crate) fn last_index(&self) -> Index {
+        self.last().index
+    }
+
+    /// Returns the lowest `previous_index` for which an append can be built, from memory or from disk.
+    pub(crate) fn resumable_from(&self) -> Index {
+        let snapshot = self.snapshot.index;
+        let stored =
+            self.stored_from.map(|from| if from == snapshot.next() { snapshot } else { from });
+        stored.map_or(self.base.index, |first| first.min(self.base.index))
+    }
+
+    /// Whether the entry at `index` is not in memory, but on the disk.
+    pub(crate) fn is_only_on_disk(&self, index: Index) -> bool {
+        index <= self.base.index && self.stored_from.is_some_and(|from| from <= index)
+    }
+
+    /// Returns the approximate size in bytes of the entries in memory.
+    pub(crate) fn bytes(&self) -> usize {
+        let absent = |(first, last): (Index, Index)| self.bytes_between(first.previous(), last);
+        self.bytes_between(self.base.index, self.last_index()) - self.unloaded.map_or(0, absent)
+    }
+
+    /// Marks the payloads from `first` on as placeholders, whose real sizes are `lengths`.
+    pub(crate) fn leave_on_disk(&mut self, first: Index, lengths: &[usize]) {
+        let (last, commit) = (self.last_index(), self.commit_index);
+        assert!(first > commit, "leaves {first} on the disk, committed up to {commit}");
+        assert_eq!(first.plus(lengths.len() as u64), last.next(), "a length for each entry");
+        let mut payload_sum = self.payload_sum(first.previous());
+        let position = self.entries.len() - lengths.len();
+        for (sized, &length) in self.entries.range_mut(position..).zip(lengths) {
+            payload_sum += length as u64;
+            sized.payload_sum = payload_sum;
+        }
+        self.set_unloaded(first, last);
+    }
+
+    pub(crate) fn unloaded(&self) -> Option<RangeInclusive<Index>> {
+        self.unloaded.map(|(first, last)| first..=last)
+    }
+
+    pub(crate) fn is_unloaded(&self, index: Index) -> bool {
+        self.unloaded.is_some_and(|(first, last)| first <= index && index <= last)
+    }
+
+    /// Replaces the first placeholder with `entry`, if their index and term match.
+    pub(crate) fn load(&mut self, entry: Entry) {
+        let Some((first, last)) = self.unloaded else { return };
+        if entry.index == first && self.matches(first, entry.term) {
+            let length = self.payload_between(first.previous(), first);
+            assert_eq!(entry.payload.len(), length, "the payload of {first}");
+            let position = self.offset_of(first).expect("it matches");
+            self.entries[position].entry = entry;
+            self.set_unloaded(first.next(), last);
+        }
+    }
+
+    /// Returns the size of the entries between `index` and the first entry whose payload is still on disk.
+    pub(crate) fn bytes_loaded_after(&self, index: Index) -> usize {
+        let upto = self.loaded_upto(self.base.index, self.last_index());
+        self.bytes_between(index.clamp(self.base.index, upto), upto)
+    }
+
+    /// Returns the last index, at most `upto`, up to which all entries after `after` have their payloads in memory.
+    fn loaded_upto(&self, after: Index, upto: Index) -> Index {
+        match self.unloaded {
+            Some((first, last)) if after < last => upto.min(first.previous().max(after)),
+            _ => upto,
+        }
+    }
+
+    fn set_unloaded(&mut self, first: Index, last: Index) {
+        self.unloaded = (first <= last).then_some((first, last));
+    }
+
+    /// The entry at `index`, if it is in memory.
+    pub(crate) fn entry(&self, index: Index) -> Option<&Entry> {
+        self.sized_entry(index).map(|sized| &sized.entry)
+    }
+
+    /// Returns the timestamp at `index`, if that entry is in memory or directly precedes the first entry in memory.
+    pub(crate) fn timestamp_at(&self, index: Index) -> Option<WallTime> {
+        if index == self.base.index {
+            return Some(self.base.timestamp);
+        }
+        self.entry(index).map(|entry| entry.timestamp)
+    }
+
+    /// Returns the index range of the entries in memory.
+    pub(crate) fn range(&self) -> LogRange {
+        LogRange { base: self.base_index(), last: self.last_index() }
+    }
+
+    pub(crate) fn last_term(&self) -> Term {
+        self.last().term
+    }
+
+    pub(crate) fn last_timestamp(&self) -> WallTime {
+        self.last().timestamp
+    }
+
+    /// Returns the timestamp for a new entry: `wall`, or just after the last entry's timestamp if that is later.
+    pub(crate) fn next_timestamp(&self, wall: WallTime) -> WallTime {
+        // The addition saturates because a corrupt message may have carried the maximum timestamp.
+        wall.max(WallTime(self.last_timestamp().0.saturating_add(1)))
+    }
+
+    pub(crate) fn commit_index(&self) -> Index {
+        self.commit_index
+    }
+
+    pub(crate) fn applied_index(&self) -> Index {
+        self.applied_index
+    }
+
+    /// Returns the term at `index`, if that entry is in memory or directly precedes the first entry in memory.
+    pub(crate) fn term_at(&self, index: Index) -> Option<Term> {
+        if index == self.base.index {
+            return Some(self.base.term);
+        }
+        self.sized_entry(index).map(|sized| sized.entry.term)
+    }
+
+    /// Returns the term of the entry that precedes the first entry in memory.
+    pub(crate) fn base_term(&self) -> Term {
+        self.base.term
+    }
+
+    /// Whether the entry at `index` has `term`. By Log Matching, two logs that agree there agree on all earlier entries.
+    pub(crate) fn matches(&self, index: Index, term: Term) -> bool {
+        self.term_at(index) == Some(term)
+    }
+
+    /// Whether a log with the given last entry is at least as up-to-date as this one (Raft, section 5.4.1).
+    pub(crate) fn is_no_newer_than(&self, last_index: Index, last_term: Term) -> bool {
+        (last_term, last_index) >= (self.last_term(), self.last_index())
+    }
+
+    /// Returns the last index at or before `index` whose term is at most `term`: the last that could match a log
+    /// with `term` at `index`. This lets a rejected append skip a whole term in one round trip.
+    pub(crate) fn last_possible_match(&self, index: Index, term: Term) -> Index {
+        if index <= self.base.index {
+            return index;
+        }
+        let within = self.entries.partition_point(|sized| sized.entry.term <= term);
+        self.base.index.plus(within as u64).min(index)
+    }
+
+    /// Appends the entries starting at `from` to `entries`, adding at most `bytes_max` and stopping at a length of
+    /// `entries_max`. An empty `entries` gets one entry regardless of the limits. Returns the bytes added.
+    pub(crate) fn read(
+        &self,
+        from: Index,
+        bytes_max: usize,
+        entries_max: usize,
+        entries: &mut Vec<Entry>,
+    ) -> usize {
+        let before = from.previous();
+        let at_least = if entries.is_empty() { from } else { before };
+        let count_max = entries_max.saturating_sub(entries.len()) as u64;
+        let upto = Index(before.0.saturating_add(count_max)).max(at_least).min(self.last_index());
+        let upto =
+            self.last_within_bytes(before, bytes_max, at_least, self.loaded_upto(before, upto));
+        entries.extend(self.between(before, upto).cloned());
+        self.bytes_between(before, upto)
+    }
+
+    /// The entries after `index` that are in memory.
+    pub(crate) fn after(&self, index: Index) -> impl Iterator<Item = &Entry> {
+        self.between(index.max(self.base.index).min(self.last_index()), self.last_index())
+    }
+
+    /// Adds an entry at the end.
+    ///
+    /// # Panics
+    /// If the entry would leave a gap or lower the term.
+    pub(crate) fn append(&mut self, entry: Entry) {
+        let last = self.last();
+        assert_eq!(entry.index, last.index.next(), "a gap in the log");
+        assert!(entry.term >= last.term, "term {} after {}", entry.term, last.term);
+        let payload_sum = last.payload_sum + entry.payload.len() as u64;
+        self.entries.push_back(SizedEntry { entry, payload_sum });
+    }
+
+    /// Removes the entries from `index` on.
+    ///
+    /// # Panics
+    /// If one of them is committed.
+    pub(crate) fn truncate_from(&mut self, index: Index) {
+        let commit = self.commit_index;
+        // Rule: committed entries are never removed. Otherwise replicas could apply different entries at one index.
+        assert!(index > commit, "cannot remove {index}: committed up to {commit}");
+        if let Some(position) = self.offset_of(index) {
+            self.entries.truncate(position);
+        }
+        if let Some((first, last)) = self.unloaded {
+            self.set_unloaded(first, last.min(index.previous()));
+        }
+    }
+
+    /// Bytes of payload that are not committed.
+    pub(crate) fn uncommitted_bytes(&self) -> usize {
+        self.payload_between(self.commit_index, self.last_index())
+    }
+
+    /// Commits up to `index`.
+    ///
+    /// # Panics
+    /// If `index` lies beyond the log.
+    pub(crate) fn commit_to(&mut self, index: Index) {
+        let last = self.last_index();
+        assert!(index <= last, "cannot commit {index}: the log ends at {last}");
+        self.commit_index = self.commit_index.max(index);
+    }
+
+    /// Outputs committed entries to apply, keeping the unapplied ones within `bytes_max`. If none is being applied,
+    /// one entry is output regardless of its size.
+    pub(crate) fn emit_committed(&mut self, bytes_max: usize, output: &mut Output) {
+        let (applied, before) = (self.applied_index, self.applying_index);
+        let ready = self.loaded_upto(before, self.commit_index);
+        let at_least = before.max(applied.next()).min(ready);
+        let upto = self.last_within_bytes(applied, bytes_max, at_least, ready);
+        // Rule: entries are applied once each, in log order. Otherwise the replicas' state machines would diverge.
+        if let Some(waiting) = output.committed.last() {
+            assert_eq!(waiting.index, before, "entries to apply are skipped or repeated");
+        }
+        output.committed.extend(self.between(before, upto).cloned());
+        self.applying_index = upto;
+    }
+
+    /// Records that the state machine has applied up to `index`. Returns whether the applied index advanced.
+    ///
+    /// # Panics
+    /// If `index` was never output for applying.
+    pub(crate) fn applied_to(&mut self, index: Index) -> bool {
+        let handed_out = self.applying_index;
+        assert!(index <= handed_out, "applied {index}, but handed out only up to {handed_out}");
+        if index <= self.applied_index {
+            return false;
+        }
+        self.applied_index = index;
+        true
+    }
+
+    /// Discards the entries before `keep_from`, which `snapshot` covers.
+    ///
+    /// # Panics
+    /// If the snapshot is beyond the applied index, or does not cover the discarded entries.
+    pub(crate) fn compact(&mut self, snapshot: SnapshotMeta, keep_from: Index) {
+        let applied = self.applied_index;
+        assert!(snapshot.index <= applied, "snapshot at {}, applied {applied}", snapshot.index);
+        assert!(keep_from <= snapshot.index.next(), "forgets {keep_from} beyond the snapshot");
+        if snapshot.index > self.snapshot.index {
+            self.snapshot = snapshot;
+        }
+        self.discard_before(keep_from);
+    }
+
+    /// Drops the entries before `keep_from` from memory. The disk has the entries from `stored_from` on.
+    ///
+    /// # Panics
+    /// If a dropped entry is not applied yet.
+    pub(crate) fn evict(&mut self, keep_from: Index, stored_from: Index) {
+        let applied = self.applied_index;
+        assert!(keep_from <= applied.next(), "forgets up to {keep_from}, applied {applied}");
+        self.stored_from = Some(stored_from);
+        self.discard_before(keep_from);
+    }
+
+    /// Records that the disk no longer has the entries before `index`.
+    pub(crate) fn mark_deleted_before(&mut self, index: Index) {
+        self.stored_from = self.stored_from.map(|from| from.max(index));
+    }
+
+    fn discard_before(&mut self, index: Index) {
+        let forgotten = self.offset_of(index).unwrap_or(0).min(self.entries.len());
+        if let Some(last) = self.entries.drain(..forgotten).next_back() {
+            self.base = EntryMeta::from(&last);
+        }
+    }
+
+    /// Resets the log to a snapshot from the leader. Rule: later entries are kept if the log matches the snapshot's
+    /// last entry. Otherwise this replica could lose entries that it has acknowledged (Raft, figure 13).
+    ///
+    /// # Panics
+    /// If the snapshot covers nothing new.
+    pub(crate) fn restore(&mut self, snapshot: SnapshotMeta) {
+        let follows = self.matches(snapshot.index, snapshot.term);
+        self.reset_to_snapshot(snapshot, follows);
+    }
+
+    /// Restarts the log after `snapshot`, keeping the later entries only if `follows` is set.
+    pub(crate) fn reset_to_snapshot(&mut self, snapshot: SnapshotMeta, follows: bool) {
+        let commit = self.commit_index;
+        assert!(snapshot.index > commit, "snapshot at {}, commit {commit}", snapshot.index);
+        let keeps_unloaded = self.unloaded.take().is_some_and(|(_, last)| last > snapshot.index);
+        assert!(!(follows && keeps_unloaded), "the snapshot at {} was not offered", snapshot.index);
+        let mut payload_sum = 0;
+        if follows {
+            let covered = self.entries.partition_point(|sized| sized.entry.index <= snapshot.index);
+            payload_sum =
+                self.entries.drain(..covered).next_back().map_or(0, |last| last.payload_sum);
+        } else {
+            self.entries.clear();
+        }
+        self.base = EntryMeta::from_snapshot(&snapshot, payload_sum);
+        self.stored_from = None;
+        self.commit_index = snapshot.index;
+        self.applying_index = snapshot.index;
+        self.applied_index = snapshot.index;
+        self.snapshot = snapshot;
+    }
+
+    /// Asserts that the cursors are in order and the entries are consecutive.
+    pub(crate) fn check_invariants(&self) {
+        let (base, snapshot) = (self.base.index, self.snapshot.index);
+        let (commit, last) = (self.commit_index, self.last_index());
+        let (applied, handed_out) = (self.applied_index, self.applying_index);
+        assert!(base <= applied, "base {base}, applied {applied}");
+        assert!(snapshot <= applied, "snapshot {snapshot}, applied {applied}");
+        assert!(applied <= handed_out, "applied {applied}, handed out {handed_out}");
+        assert!(handed_out <= commit, "handed out {handed_out}, commit {commit}");
+        assert!(commit <= last, "commit {commit}, last {last}");
+        let mut previous = self.base;
+        for sized in &self.entries {
+            let SizedEntry { entry, payload_sum } = sized;
+            assert_eq!(entry.index, previous.index.next(), "a gap");
+            assert!(entry.term >= previous.term, "terms fall at {}", entry.index);
+            assert!(entry.timestamp >= previous.timestamp, "time stamps fall at {}", entry.index);
+            let payload = payload_sum - previous.payload_sum;
+            if !self.is_unloaded(entry.index) {
+                assert_eq!(payload, entry.payload.len() as u64, "bytes up to {}", entry.index);
+            }
+            previous = EntryMeta::from(sized);
+        }
+    }
+
+    /// Returns the greatest index in `at_least..=upto` that is within `bytes_max` of `after`, or else `at_least`.
+    fn last_within_bytes(
+        &self,
+        after: Index,
+        bytes_max: usize,
+        at_least: Index,
+        upto: Index,
+    ) -> Index {
+        // Usually the whole range fits, which avoids the search.
+        if upto <= at_least || self.bytes_between(after, upto) <= bytes_max {
+            return upto;
+        }
+        let fits = |index| index <= after || self.bytes_between(after, index) <= bytes_max;
+        let count = self.entries.partition_point(|sized| fits(sized.entry.index));
+        self.base.index.plus(count as u64).max(at_least).min(upto)
+    }
+
+    /// Returns the total `Entry::cost` of the entries after `after` up to `upto`.
+    fn bytes_between(&self, after: Index, upto: Index) -> usize {
+        let count = usize::try_from(upto.0 - after.0).expect("they are in memory");
+        self.payload_between(after, upto) + count * ENTRY_OVERHEAD_BYTES
+    }
+
+    fn payload_between(&self, after: Index, upto: Index) -> usize {
+        let bytes = self.payload_sum(upto) - self.payload_sum(after);
+        usize::try_from(bytes).expect("they are in memory")
+    }
+
+    fn payload_sum(&self, index: Index) -> u64 {
+        if index == self.base.index {
+            return self.base.payload_sum;
+        }
+        self.sized_entry(index).expect("at the base or after it").payload_sum
+    }
+
+    /// The entries after `after` up to `upto`, all of which must be in memory.
+    fn between(&self, after: Index, upto: Index) -> impl Iterator<Item = &Entry> {
+        let offset_of = |index: Index| self.offset_of(index.next()).expect("is in memory");
+        self.entries.range(offset_of(after)..offset_of(upto)).map(|sized| &sized.entry)
+    }
+
+    fn last(&self) -> EntryMeta {
+        self.entries.back().map_or(self.base, EntryMeta::from)
+    }
+
+    fn sized_entry(&self, index: Index) -> Option<&SizedEntry> {
+        self.offset_of(index).and_then(|position| self.entries.get(position))
+    }
+
+    /// Returns the offset of `index` in `entries`, which may be past the end.
+    fn offset_of(&self, index: Index) -> Option<usize> {
+        let offset = index.0.checked_sub(self.base.index.0)?.checked_sub(1)?;
+        usize::try_from(offset).ok()
+    }
+}
+
+/// Outputs an entry for the host to persist, removing from `output` any entries that it overwrites.
+pub(crate) fn persist_entry(entry: &Entry, output: &mut Output) {
+    while output.entries.pop_if(|waiting| waiting.index >= entry.index).is_some() {}
+    if let Some(before) = output.entries.last() {
+        // Without these assertions, a corrupt log would be detected only at the next restart.
+        assert_eq!(entry.index, before.index.next(), "a gap in the entries to store");
+        assert!(entry.term >= before.term, "stores term {} after {}", entry.term, before.term);
+    }
+    output.entries.push(entry.clone());
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,449 @@
+//! The leader's replication progress and flow control for one follower.
+//!
+//! ```text
+//!            ack                       entries compacted
+//!   Probe ─────────▶ Replicate    any ───────────────────▶ Snapshot
+//!     ▲   ◀─────────    │                                     │
+//!     │  reject, reset  │                   failed, installed │
+//!     └─────────────────┴─────────────────────────────────────┘
+//! ```
+//!
+//! Entries that are only on disk are read back and sent like any others (`old_entries`).
+//!
+//! *Probe*: the leader searches for the last matching entry, one append at a time. *Replicate*: it pipelines
+//! appends, within a window. *Snapshot*: the needed entries are compacted, so the host sends a snapshot.
+//!
+//! Source: etcd's three states; Raft, section 5.3.
+
+use std::collections::VecDeque;
+
+use sunstar_base::{Incarnation, Index, Micros, NodeId, Term, Time};
+
+use super::DriftCheck;
+use crate::types::RaftConfig;
+
+/// The leader's view of one follower, valid for one term.
+#[derive(Debug)]
+pub(crate) struct Progress {
+    /// The follower's node ID.
+    pub(crate) node: NodeId,
+    /// The follower's incarnation (disk identity), if the configuration records one. Never changes.
+    pub(crate) incarnation: Option<Incarnation>,
+    /// The index up to which the follower's log durably matches the leader's. Advanced by acknowledgements;
+    /// decreases only if the follower reports data loss. `match_index < next_index`.
+    pub(crate) match_index: Index,
+    /// The follower's highest acknowledgement that counts towards commitment. Never decreases. It equals
+    /// `match_index` unless the follower has sent provisional responses, as after data loss.
+    pub(crate) counted_index: Index,
+    /// The highest index that the follower acknowledged while its state machine had reached its latest
+    /// configuration. Never decreases; at most `counted_index`.
+    pub(crate) state_ready_index: Index,
+    /// Whether the follower's last response was marked as counting in no quorum, as after data loss.
+    pub(crate) in_doubt: bool,
+    /// The index of the next entry to send. Advanced optimistically while replicating, and moved back by a rejection.
+    pub(crate) next_index: Index,
+    /// The commit index that the follower last reported. Zeroed on reconnection, since it may have restarted.
+    pub(crate) reported_commit: Index,
+    /// The highest index whose commit the follower awaits for a forwarded proposal or read. Never decreases.
+    pub(crate) awaited_commit: Index,
+    /// The highest commit index sent to the follower. Zeroed when messages may have been lost or rejected.
+    sent_commit: Index,
+    /// Whether the follower is being probed, sent a stream of appends, or sent a snapshot.
+    pub(crate) state: ProgressState,
+    /// The state of reading evicted entries from disk for this follower.
+    pub(crate) fetch: DiskFetch,
+    /// When the follower last sent a response that counts for check-quorum; initially the time of the election.
+    pub(crate) last_contact: Time,
+    /// When the last append or heartbeat was sent. Either resets the follower's election timer.
+    sent_at: Time,
+    /// When the last heartbeat was sent.
+    heartbeat_sent_at: Time,
+    /// The latest read round that the follower has acknowledged. At most the leader's current round.
+    pub(crate) round_acknowledged: u64,
+    /// The latest read round whose response can back a lease: the follower promised to withhold its vote for long
+    /// enough, and its clock passed the drift check. At most `round_acknowledged`.
+    pub(crate) round_promised: u64,
+    /// The measurement of the follower's clock drift against the leader's clock.
+    pub(crate) drift: DriftCheck,
+}
+
+/// The mode of replication to a follower.
+#[derive(Debug)]
+pub(crate) enum ProgressState {
+    /// The leader searches for the last matching entry, one append at a time.
+    Probe {
+        /// When the outstanding probe was sent. Cleared by its response, or by a heartbeat response that shows it lost.
+        probed_at: Option<Time>,
+    },
+    /// The leader pipelines appends without waiting for responses.
+    Replicate {
+        /// The appends in flight.
+        window: Inflights,
+        /// When the match index last advanced, or the window became non-empty. Used to detect lost appends.
+        advanced_at: Time,
+    },
+    /// The host sends a snapshot; no appends meanwhile.
+    Snapshot {
+        /// When the follower was last probed, in case its acknowledgement of the snapshot was lost.
+        probed_at: Time,
+    },
+}
+
+/// The range of entries in memory: after `base`, up to `last`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LogRange {
+    /// The index before the first entry in memory.
+    pub(crate) base: Index,
+    /// The index of the last entry.
+    pub(crate) last: Index,
+}
+
+/// The unacknowledged appends to one follower.
+#[derive(Debug, Default)]
+pub(crate) struct Inflights {
+    /// The last index and byte size of each append, oldest first.
+    appends: VecDeque<(Index, usize)>,
+    /// The total size of `appends`.
+    bytes: usize,
+}
+
+/// The leader's next replication step after a heartbeat response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum HeartbeatAction {
+    /// No extra probe is needed.
+    Continue,
+    /// Append responses are overdue, so the leader probes with an empty append.
+    Probe,
+}
+
+/// The state of a leader's disk reads for one follower.
+#[derive(Debug, Default)]
+pub(crate) struct DiskFetch {
+    /// The first index of the pending disk read, if any.
+    pub(crate) pending_from: Option<Index>,
+    /// The index and term of the last entry read, which the next append names as its previous entry.
+    pub(crate) last_read: Option<(Index, Term)>,
+}
+
+impl DiskFetch {
+    /// Returns the term at `index`, if that is the last entry read or index 0.
+    pub(crate) fn term_at(&self, index: Index) -> Option<Term> {
+        let first = (Index::ZERO, Term(0));
+        let known =
+            self.last_read.into_iter().chain([first]).find(|last_read| last_read.0 == index);
+        known.map(|last_read| last_read.1)
+    }
+}
+
+impl Progress {
+    /// Creates the progress of a follower whose log is unknown. The first probe is at `last_index`.
+    pub(crate) fn new(node: NodeId, last_index: Index, now: Time) -> Self {
+        Self {
+            node,
+            incarnation: None,
+            match_index: Index::ZERO,
+            counted_index: Index::ZERO,
+            state_ready_index: Index::ZERO,
+            in_doubt: false,
+            next_index: last_index.next(),
+            reported_commit: Index::ZERO,
+            awaited_commit: Index::ZERO,
+            sent_commit: Index::ZERO,
+            state: ProgressState::Probe { probed_at: None },
+            fetch: DiskFetch::default(),
+            last_contact: now,
+            sent_at: now,
+            heartbeat_sent_at: now,
+            round_acknowledged: 0,
+            round_promised: 0,
+            drift: DriftCheck::default(),
+        }
+    }
+
+    /// Sets the follower's incarnation (disk identity).
+    pub(crate) fn with_incarnation(self, incarnation: Option<Incarnation>) -> Self {
+        Self { incarnation, ..self }
+    }
+
+    /// Whether flow control allows another append now.
+    pub(crate) fn may_send(&self, config: &RaftConfig) -> bool {
+        match &self.state {
+            ProgressState::Probe { probed_at } => probed_at.is_none(),
+            ProgressState::Replicate { window, .. } => !window.is_full(config),
+            ProgressState::Snapshot { .. } => false,
+        }
+    }
+
+    /// Whether the leader is still searching for the follower's last matching entry.
+    pub(crate) fn is_probing(&self) -> bool {
+        matches!(self.state, ProgressState::Probe { .. })
+    }
+
+    /// Whether the follower is replicating normally, at most `lag_max` entries behind `last_index`.
+    pub(crate) fn is_nearly_caught_up(&self, last_index: Index, lag_max: u64) -> bool {
+        let replicating = matches!(self.state, ProgressState::Replicate { .. });
+        replicating && !self.in_doubt && last_index.0 - self.counted_index.0 <= lag_max
+    }
+
+    /// Whether the follower has acknowledged all entries up to `last_index`, and its responses count in quorums.
+    pub(crate) fn is_caught_up(&self, last_index: Index) -> bool {
+        !self.in_doubt && self.counted_index.min(self.match_index) == last_index
+    }
+
+    /// Whether the host is sending a snapshot.
+    pub(crate) fn awaits_snapshot(&self) -> bool {
+        matches!(self.state, ProgressState::Snapshot { .. })
+    }
+
+    /// Records that an append ending at `last_index` was sent.
+    pub(crate) fn append_sent(&mut self, now: Time, last_index: Index, bytes: usize) {
+        self.sent_at = now;
+        match &mut self.state {
+            ProgressState::Probe { probed_at } => *probed_at = Some(now),
+            ProgressState::Replicate { window, advanced_at } => {
+                if window.is_empty() {
+                    *advanced_at = now;
+                }
+                window.push(last_index, bytes);
+                self.next_index = last_index.next();
+            }
+            ProgressState::Snapshot { .. } => unreachable!("entries beside a snapshot"),
+        }
+    }
+
+    /// Returns how many bytes the latest append can grow within the message and window limits; `None` unless a
+    /// pipelined append is in flight.
+    pub(crate) fn last_append_capacity(&self, config: &RaftConfig) -> Option<usize> {
+        let ProgressState::Replicate { window, .. } = &self.state else { return None };
+        let (_, bytes) = window.appends.back()?;
+        let in_message = config.message_bytes_max.saturating_sub(*bytes);
+        Some(in_message.min(config.in_flight_bytes_max.saturating_sub(window.bytes)))
+    }
+
+    /// Records that the latest append, which is still in the output, was extended to `last_index`.
+    ///
+    /// # Panics
+    /// Unless a pipelined append is in flight.
+    pub(crate) fn append_extended(&mut self, last_index: Index, bytes: usize) {
+        let ProgressState::Replicate { window, .. } = &mut self.state else {
+            unreachable!("only what was sent without waiting is extended")
+        };
+        window.extend_last(last_index, bytes);
+        self.next_index = last_index.next();
+    }
+
+    /// Records that the follower was sent a commit index of `index`.
+    pub(crate) fn commit_sent(&mut self, index: Index) {
+        self.sent_commit = self.sent_commit.max(index);
+    }
+
+    /// Whether the follower awaits a commit, and `index` exceeds the commit index that it was last sent.
+    pub(crate) fn awaits_commit(&self, index: Index) -> bool {
+        self.sent_commit < self.awaited_commit.min(index)
+            && matches!(self.state, ProgressState::Replicate { .. })
+    }
+
+    /// Records that a heartbeat was sent.
+    pub(crate) fn heartbeat_sent(&mut self, now: Time) {
+        self.sent_at = now;
+        self.heartbeat_sent_at = now;
+    }
+
+    /// Restarts the heartbeat and check-quorum timers when an idle group becomes active.
+    pub(crate) fn wake(&mut self, now: Time) {
+        self.last_contact = now;
+        self.sent_at = now;
+    }
+
+    /// Returns when the next heartbeat is due. `awaited_round` is the oldest unconfirmed read round.
+    ///
+    /// An append normally replaces a heartbeat, but its response waits for a disk. So a follower that is silent, or
+    /// has not acknowledged the awaited round, gets heartbeats regardless of appends.
+    pub(crate) fn heartbeat_due(&self, interval: Micros, awaited_round: Option<u64>) -> Time {
+        let round_missing = awaited_round.is_some_and(|round| self.round_acknowledged < round);
+        let quiet_since = self.sent_at.min(self.last_contact).max(self.heartbeat_sent_at);
+        if round_missing { self.heartbeat_sent_at + interval } else { quiet_since + interval }
+    }
+
+    /// Records a response for check-quorum, unless it is `provisional`.
+    pub(crate) fn record_response(&mut self, now: Time, provisional: bool) {
+        self.in_doubt = provisional;
+        if !provisional {
+            self.last_contact = now;
+        }
+    }
+
+    /// Counts an acknowledgement towards commitment. Returns whether `counted_index` advanced.
+    pub(crate) fn count_ack(&mut self, index: Index) -> bool {
+        let advanced = index > self.counted_index;
+        self.counted_index = self.counted_index.max(index);
+        advanced
+    }
+
+    /// Lowers the match index to `index`, because the follower may have lost later entries that it acknowledged.
+    pub(crate) fn lower_match_index(&mut self, index: Index) {
+        self.match_index = self.match_index.min(index);
+    }
+
+    /// Handles an acknowledgement of `index`. `resumable_from` is the lowest index after which the leader can send entries.
+    pub(crate) fn acknowledge(&mut self, now: Time, index: Index, resumable_from: Index) {
+        if index < self.match_index {
+            return;
+        }
+        let advanced = index > self.match_index;
+        self.match_index = index;
+        self.next_index = self.next_index.max(index.next());
+        match &mut self.state {
+            ProgressState::Probe { .. } => self.become_replicate(now),
+            ProgressState::Replicate { window, advanced_at } => {
+                window.free_to(index);
+                if advanced {
+                    *advanced_at = now;
+                }
+            }
+            ProgressState::Snapshot { .. } if index >= resumable_from => self.become_replicate(now),
+            ProgressState::Snapshot { .. } => {}
+        }
+    }
+
+    /// Handles the rejection of an append at `rejected_index`, by probing after `resume_after`. Returns false for a
+    /// stale or duplicate rejection.
+    ///
+    /// A rejection at or below the match index is stale, or the follower has lost its log. Probing again would loop
+    /// for ever, so the leader relies on a heartbeat to make the follower detect the loss (`doubt`).
+    pub(crate) fn reject(&mut self, rejected_index: Index, resume_after: Index) -> bool {
+        let stale = match &self.state {
+            ProgressState::Probe { .. } => self.next_index.previous() != rejected_index,
+            ProgressState::Replicate { .. } => false,
+            ProgressState::Snapshot { .. } => true,
+        };
+        if stale || rejected_index <= self.match_index {
+            return false;
+        }
+        let next = rejected_index.min(resume_after.next()).max(self.match_index.next());
+        self.become_probe(next);
+        true
+    }
+
+    /// Returns to probing after a connection reset. A snapshot transfer is left for the host to resume.
+    pub(crate) fn reset(&mut self, log: LogRange) {
+        self.reported_commit = Index::ZERO;
+        if !self.awaits_snapshot() {
+            self.become_probe(self.next_probe_index(log));
+        }
+    }
+
+    /// Pauses appends until the follower has installed a snapshot.
+    pub(crate) fn become_snapshot(&mut self, now: Time) {
+        self.state = ProgressState::Snapshot { probed_at: now };
+    }
+
+    /// Returns to probing after a failed snapshot, but pauses for a heartbeat interval. Otherwise an unreachable
+    /// follower would be sent one snapshot after another.
+    pub(crate) fn snapshot_failed(&mut self, now: Time, log: LogRange) {
+        if self.awaits_snapshot() {
+            self.become_probe(self.next_probe_index(log));
+            self.state = ProgressState::Probe { probed_at: Some(now) };
+        }
+    }
+
+    /// Handles a heartbeat response. The connection works, so appends unanswered for `interval` are presumed lost.
+    /// A follower whose acknowledgements did not count, as after data loss, is also probed again.
+    pub(crate) fn heartbeat_answered(&mut self, now: Time, interval: Micros) -> HeartbeatAction {
+        match &mut self.state {
+            ProgressState::Probe { probed_at } => {
+                probed_at.take_if(|asked| now.since(*asked) >= interval);
+                HeartbeatAction::Continue
+            }
+            ProgressState::Replicate { window, advanced_at } => {
+                let counted = !self.in_doubt && self.counted_index == self.match_index;
+                let settled = window.is_empty() && counted;
+                if settled || now.since(*advanced_at) < interval {
+                    return HeartbeatAction::Continue;
+                }
+                *advanced_at = now;
+                HeartbeatAction::Probe
+            }
+            ProgressState::Snapshot { probed_at } => {
+                if now.since(*probed_at) < interval {
+                    return HeartbeatAction::Continue;
+                }
+                *probed_at = now;
+                HeartbeatAction::Probe
+            }
+        }
+    }
+
+    /// Asserts that the indexes and rounds are in order, and that the in-flight bytes add up.
+    pub(crate) fn check_invariants(&self, last_index: Index) {
+        let Self { node, match_index, next_index, .. } = self;
+        assert!(match_index < next_index, "{node}: match {match_index}, next {next_index}");
+        assert!(*match_index <= last_index, "{node}: match {match_index}, last {last_index}");
+        let counted = self.counted_index;
+        assert!(counted <= last_index, "{node}: vouched {counted}, last {last_index}");
+        assert!(self.state_ready_index <= counted, "{node}: ready beyond {counted}");
+        assert!(self.round_promised <= self.round_acknowledged, "{node}: an unanswered promise");
+        if let ProgressState::Replicate { window, .. } = &self.state {
+            let bytes: usize = window.appends.iter().map(|append| append.1).sum();
+            assert_eq!(bytes, window.bytes, "{node}: bytes in flight");
+        }
+    }
+
+    /// Returns the next index for a new probe: after the match index, or after the log's end if nothing has matched. The
+    /// probe stays within memory, because the follower may have more than it acknowledged and need no snapshot.
+    fn next_probe_index(&self, log: LogRange) -> Index {
+        let known = self.match_index > Index::ZERO;
+        let next = if known { self.match_index.next() } else { log.last.next() };
+        next.max(log.base.next())
+    }
+
+    fn become_probe(&mut self, next_index: Index) {
+        assert!(next_index > self.match_index, "probes {next_index}, has {}", self.match_index);
+        self.next_index = next_index;
+        self.sent_commit = Index::ZERO;
+        self.state = ProgressState::Probe { probed_at: None };
+    }
+
+    fn become_replicate(&mut self, now: Time) {
+        self.next_index = self.match_index.next();
+        self.state = ProgressState::Replicate { window: Inflights::default(), advanced_at: now };
+    }
+}
+
+impl Inflights {
+    fn is_empty(&self) -> bool {
+        self.appends.is_empty()
+    }
+
+    fn is_full(&self, config: &RaftConfig) -> bool {
+        self.appends.len() >= config.in_flight_messages_max
+            || self.bytes >= config.in_flight_bytes_max
+    }
+
+    fn push(&mut self, last_index: Index, bytes: usize) {
+        if let Some(&(before, _)) = self.appends.back() {
+            assert!(last_index > before, "an append up to {last_index} after one up to {before}");
+        }
+        self.appends.push_back((last_index, bytes));
+        self.bytes += bytes;
+    }
+
+    fn extend_last(&mut self, last_index: Index, bytes: usize) {
+        let last = self.appends.back_mut().expect("an append is under way");
+        assert!(last_index > last.0, "an append up to {} extended to {last_index}", last.0);
+        *last = (last_index, last.1 + bytes);
+        self.bytes += bytes;
+    }
+
+    /// Frees all appends that end at or before the acknowledged `index`.
+    fn free_to(&mut self, index: Index) {
+        while let Some((_, bytes)) = self.appends.pop_front_if(|append| append.0 <= index) {
+            self.bytes -= bytes;
+        }
+        // Leaked bytes would close the window for good.
+        assert!(!self.is_empty() || self.bytes == 0, "{} bytes in an empty window", self.bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,140 @@
+use sunstar_base::GroupId;
+
+use super::*;
+
+const INTERVAL: Micros = Micros(100);
+
+fn config(messages: usize, bytes: usize) -> RaftConfig {
+    RaftConfig {
+        in_flight_messages_max: messages,
+        in_flight_bytes_max: bytes,
+        ..RaftConfig::new(GroupId(1), NodeId(1))
+    }
+}
+
+/// Returns the progress of a follower that has acknowledged the leader's whole log of five entries.
+fn replicating() -> Progress {
+    let mut progress = Progress::new(NodeId(2), Index(5), Time(0));
+    progress.append_sent(Time(0), Index(5), 0);
+    progress.count_ack(Index(5));
+    progress.acknowledge(Time(0), Index(5), Index(0));
+    progress
+}
+
+#[test]
+fn only_one_probe_is_in_flight() {
+    let mut progress = Progress::new(NodeId(2), Index(5), Time(0));
+    assert!(progress.may_send(&config(1, 1)));
+    progress.append_sent(Time(0), Index(5), 10);
+    assert!(!progress.may_send(&config(1, 1)));
+    // A probe counts as lost only when a heartbeat response arrives a full interval later.
+    progress.heartbeat_answered(Time(99), INTERVAL);
+    assert!(!progress.may_send(&config(1, 1)));
+    progress.heartbeat_answered(Time(100), INTERVAL);
+    assert!(progress.may_send(&config(1, 1)));
+}
+
+#[test]
+fn stale_and_duplicate_rejections_are_ignored() {
+    let mut progress = Progress::new(NodeId(2), Index(9), Time(0));
+    assert!(progress.reject(Index(9), Index(4)));
+    assert_eq!(progress.next_index, Index(5));
+    assert!(!progress.reject(Index(9), Index(1)), "a duplicate");
+    progress.acknowledge(Time(0), Index(4), Index(0));
+    assert!(!progress.reject(Index(4), Index(1)), "of what is acknowledged");
+    progress.append_sent(Time(0), Index(9), 1);
+    assert!(progress.reject(Index(9), Index(0)));
+    assert_eq!(progress.next_index, Index(5), "not below what is acknowledged");
+    assert!(progress.is_probing());
+}
+
+#[test]
+fn the_window_fills_by_count_or_bytes_and_empties_by_acknowledgement() {
+    let mut progress = replicating();
+    progress.append_sent(Time(1), Index(6), 40);
+    progress.append_sent(Time(1), Index(7), 40);
+    assert!(progress.may_send(&config(3, 100)));
+    assert!(!progress.may_send(&config(2, 100)) && !progress.may_send(&config(3, 80)));
+    progress.acknowledge(Time(2), Index(7), Index(0));
+    assert!(progress.may_send(&config(1, 1)));
+    progress.check_invariants(Index(7));
+}
+
+#[test]
+fn stale_acknowledgements_are_ignored() {
+    let mut progress = replicating();
+    progress.acknowledge(Time(1), Index(3), Index(0));
+    assert_eq!((progress.match_index, progress.next_index), (Index(5), Index(6)));
+}
+
+#[test]
+fn a_heartbeat_response_reveals_lost_appends() {
+    let mut progress = replicating();
+    assert_eq!(
+        progress.heartbeat_answered(Time(500), INTERVAL),
+        HeartbeatAction::Continue,
+        "all is known"
+    );
+    progress.append_sent(Time(500), Index(6), 1);
+    assert_eq!(progress.heartbeat_answered(Time(599), INTERVAL), HeartbeatAction::Continue);
+    assert_eq!(progress.heartbeat_answered(Time(600), INTERVAL), HeartbeatAction::Probe);
+    assert_eq!(
+        progress.heartbeat_answered(Time(601), INTERVAL),
+        HeartbeatAction::Continue,
+        "just asked"
+    );
+}
+
+#[test]
+fn the_snapshot_state_ends_once_appends_can_resume() {
+    let mut progress = Progress::new(NodeId(2), Index(9), Time(0));
+    progress.become_snapshot(Time(0));
+    assert!(!progress.may_send(&config(9, 9)) && !progress.reject(Index(9), Index(2)));
+    progress.acknowledge(Time(0), Index(6), Index(8));
+    assert!(progress.awaits_snapshot(), "entry 7 is forgotten");
+    progress.acknowledge(Time(0), Index(8), Index(8));
+    assert_eq!((progress.awaits_snapshot(), progress.next_index), (false, Index(9)));
+}
+
+#[test]
+fn a_failed_snapshot_waits_for_a_heartbeat_response() {
+    let mut progress = Progress::new(NodeId(2), Index(9), Time(0));
+    progress.become_snapshot(Time(0));
+    progress.snapshot_failed(Time(50), LogRange { base: Index(7), last: Index(9) });
+    assert!(!progress.may_send(&config(9, 9)));
+    progress.heartbeat_answered(Time(150), INTERVAL);
+    assert!(progress.may_send(&config(9, 9)));
+}
+
+#[test]
+fn a_follower_is_probed_before_it_is_sent_a_snapshot() {
+    let log = LogRange { base: Index(7), last: Index(9) };
+    let mut unknown = Progress::new(NodeId(2), Index(9), Time(0));
+    unknown.reset(log);
+    assert_eq!(unknown.next_index, Index(10), "nothing is known: as in the beginning");
+    let mut behind = replicating();
+    behind.reset(log);
+    assert_eq!(behind.next_index, Index(8), "6 is forgotten, but may be there");
+    behind.reset(LogRange { base: Index(2), ..log });
+    assert_eq!(behind.next_index, Index(6));
+}
+
+#[test]
+fn heartbeats_are_due_after_silence_in_either_direction() {
+    let mut progress = replicating();
+    let due = |progress: &Progress| progress.heartbeat_due(INTERVAL, None);
+    assert_eq!(due(&progress), Time(100));
+    progress.last_contact = Time(60);
+    progress.append_sent(Time(70), Index(6), 1);
+    assert_eq!(due(&progress), Time(160), "an append at 70, an answer at 60");
+    progress.append_sent(Time(400), Index(7), 1);
+    assert_eq!(due(&progress), Time(160), "silent since 60, whatever is sent");
+    progress.heartbeat_sent(Time(160));
+    assert_eq!(due(&progress), Time(260), "once an interval");
+    assert_eq!(progress.heartbeat_due(INTERVAL, Some(1)), Time(260));
+    progress.last_contact = Time(250);
+    progress.append_sent(Time(250), Index(8), 1);
+    assert_eq!(progress.heartbeat_due(INTERVAL, Some(1)), Time(260), "a read waits for it");
+    progress.round_acknowledged = 1;
+    assert_eq!(progress.heartbeat_due(INTERVAL, Some(1)), Time(350));
+}

@@ -1,0 +1,207 @@
+//! The state of linearizable reads: pending rounds, forwarded reads and leases.
+
+use std::collections::VecDeque;
+
+use sunstar_base::{Index, Micros, NodeId, Time};
+
+use crate::types::{Lease, Output};
+
+/// A leader's reads that wait for a quorum.
+#[derive(Debug, Default)]
+pub(crate) struct ReadRounds {
+    /// The number of the latest heartbeat round; 0 before the first. Never decreases within a term.
+    round: u64,
+    /// The unconfirmed reads in round order, one per round.
+    pub(crate) pending: VecDeque<PendingRead>,
+}
+
+#[derive(Debug)]
+pub(crate) struct PendingRead {
+    pub(crate) round: u64,
+    /// When the read's round began, before any of its heartbeats was sent.
+    pub(crate) begun_at: Time,
+    /// The read index: the highest commit index that any member could have had when the read arrived.
+    pub(crate) index: Index,
+    pub(crate) origin: ReadOrigin,
+}
+
+/// The requester of a read.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ReadOrigin {
+    /// A local read, with the host's context.
+    Host(u64),
+    /// A forwarded read, with the follower and its request ID.
+    Follower(NodeId, u64),
+}
+
+/// A follower's reads that wait for its leader.
+#[derive(Debug, Default)]
+pub(crate) struct ForwardedReads {
+    /// The unanswered reads, in order of request ID and deadline.
+    pending: VecDeque<ForwardedRead>,
+}
+
+#[derive(Debug)]
+struct ForwardedRead {
+    request: u64,
+    context: u64,
+    /// When the read fails, because the request or its response is presumed lost.
+    deadline: Time,
+}
+
+impl ReadRounds {
+    /// Returns the number of the latest heartbeat round; 0 before the first.
+    pub(crate) fn round(&self) -> u64 {
+        self.round
+    }
+
+    /// Returns the heartbeat round of the oldest pending read.
+    pub(crate) fn awaited_round(&self) -> Option<u64> {
+        self.pending.front().map(|read| read.round)
+    }
+
+    /// Returns when `round` began, if its read is still pending.
+    pub(crate) fn begun_at(&self, round: u64) -> Option<Time> {
+        let at = self.pending.binary_search_by_key(&round, |read| read.round).ok()?;
+        Some(self.pending[at].begun_at)
+    }
+
+    /// Returns the start time of the oldest pending read in `first_round` or later.
+    pub(crate) fn waiting_since(&self, first_round: u64) -> Option<Time> {
+        let at = self.pending.partition_point(|read| read.round < first_round);
+        self.pending.get(at).map(|read| read.begun_at)
+    }
+
+    /// Drops the reads that `node` forwarded. The follower fails them itself when its connection is lost.
+    pub(crate) fn drop_forwarded_by(&mut self, node: NodeId) {
+        self.pending
+            .retain(|read| !matches!(read.origin, ReadOrigin::Follower(from, _) if from == node));
+    }
+
+    pub(crate) fn begin(&mut self, begun_at: Time, index: Index, origin: ReadOrigin) -> u64 {
+        if let Some(before) = self.pending.back() {
+            assert!(index >= before.index, "a read at {index} after one at {}", before.index);
+        }
+        self.round += 1;
+        self.pending.push_back(PendingRead { round: self.round, begun_at, index, origin });
+        self.round
+    }
+}
+
+impl ForwardedReads {
+    /// Returns when the oldest forwarded read times out.
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.pending.front().map(|read| read.deadline)
+    }
+
+    /// Fails the reads that have timed out. Returns whether there were any.
+    pub(crate) fn expire(&mut self, now: Time, output: &mut Output) -> bool {
+        let before = self.pending.len();
+        while let Some(read) = self.pending.pop_front_if(|read| read.deadline <= now) {
+            output.reads_failed.push(read.context);
+        }
+        self.pending.len() < before
+    }
+
+    pub(crate) fn fail_all(&mut self, output: &mut Output) {
+        output.reads_failed.extend(self.pending.drain(..).map(|read| read.context));
+    }
+
+    pub(crate) fn push(&mut self, request: u64, context: u64, deadline: Time) {
+        self.pending.push_back(ForwardedRead { request, context, deadline });
+    }
+
+    /// Removes the read that a response matches, and returns its context. Responses may be reordered or duplicated.
+    pub(crate) fn take(&mut self, request: u64) -> Option<u64> {
+        let position = self.pending.iter().position(|read| read.request == request)?;
+        self.pending.remove(position).map(|read| read.context)
+    }
+}
+
+/// The followers to which a leader sends the heartbeats that confirm reads.
+#[derive(Debug)]
+pub(crate) enum ReadTargets {
+    /// All followers, from `first_round` on. Without `ask_quorum_first`, the leader stays in this state.
+    All { first_round: u64 },
+    /// Only `nodes`, the fastest quorum, from `first_round` on and up to the time `until`.
+    Fastest { nodes: Vec<NodeId>, first_round: u64, until: Time },
+}
+
+impl Default for ReadTargets {
+    fn default() -> Self {
+        Self::All { first_round: 0 }
+    }
+}
+
+impl ReadTargets {
+    /// Whether the heartbeats of a new read round go to `node`.
+    pub(crate) fn includes(&self, node: NodeId) -> bool {
+        match self {
+            Self::All { .. } => true,
+            Self::Fastest { nodes, .. } => nodes.contains(&node),
+        }
+    }
+}
+
+/// A leader's read lease.
+#[derive(Debug, Default)]
+pub(crate) struct LeaderLease {
+    /// The local time until which no other leader can be elected. Extended by confirmed read rounds, and cleared
+    /// when the configuration changes.
+    pub(crate) until: Time,
+    /// Whether `TimeoutNow` was sent, which disables the lease for the rest of the term.
+    pub(crate) revoked: bool,
+}
+
+/// A voter's promise not to help replace its leader while that leader's lease may be valid. It survives role changes.
+#[derive(Debug)]
+pub(crate) struct VotePromise {
+    /// The leader that holds the promise; unknown after a restart.
+    pub(crate) to: Option<NodeId>,
+    /// The time until which other candidates are denied this replica's vote. Never decreases.
+    pub(crate) until: Time,
+}
+
+impl Lease {
+    /// Whether the drift bound lets a voter's clock advance by `voters` while the leader's advances by `own`.
+    pub(crate) fn allows_drift(self, own: Micros, voters: Micros) -> bool {
+        let slowed = u128::from(voters.0) * u128::from(100_u64.saturating_sub(self.drift_percent));
+        slowed <= u128::from(own.0) * 100
+    }
+
+    /// Returns the length of a lease: the election `timeout` less the allowed drift.
+    pub(crate) fn span(self, timeout: Micros) -> Micros {
+        Micros(timeout.0 / 100 * 100_u64.saturating_sub(self.drift_percent))
+    }
+}
+
+impl LeaderLease {
+    /// Disables the lease for the rest of the term.
+    pub(crate) fn revoke(&mut self) {
+        self.revoked = true;
+    }
+
+    /// Ends the lease until the next confirmed read round renews it.
+    pub(crate) fn end(&mut self) {
+        self.until = Time(0);
+    }
+}
+
+impl VotePromise {
+    /// Returns the initial promise. With leases, a restarted voter withholds its vote for `timeout`.
+    pub(crate) fn at_start(now: Time, lease: Option<Lease>, timeout: Micros) -> Self {
+        Self { to: None, until: lease.map_or(Time(0), |_| now + timeout) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lease_is_shorter_than_a_promise_by_the_drift() {
+        let timeout = Micros::from_millis(1_000);
+        let span = |drift_percent| Lease { drift_percent }.span(timeout).0 / 1_000;
+        assert_eq!([0, 10, 99, 100, 200].map(span), [1_000, 900, 10, 0, 0]);
+    }
+}

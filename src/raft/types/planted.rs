@@ -1,0 +1,276 @@
+//! Planted bugs: known errors of Raft implementations, which tests enable to prove that they can fail.
+//!
+//! With the Cargo feature `planted-bugs`, `RaftConfig::planted` enables one bug. The tests must find every one:
+//!
+//! ```text
+//! cargo test --test raft planted -- --nocapture
+//! ```
+//!
+//! Without the feature, or without debug assertions, `RaftConfig::has_bug` is a constant `false`.
+//!
+//! The design rules out some known bugs, so they are not planted: counting a duplicate acknowledgement twice (`quorum`
+//! takes one value per voter), a pre-candidate that keeps its leader, and delivering a message to the wrong group.
+
+/// A deliberate bug that tests can enable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(
+    not(feature = "planted-bugs"),
+    expect(unreachable_pub, reason = "public with the feature only")
+)]
+pub enum Bug {
+    // --- persistence ---
+    /// A vote is sent before it is durable, so the voter can vote again after a crash (hashicorp/raft#661).
+    VoteBeforeDurable,
+    /// A vote request is sent before the candidate's own vote is durable, so it can reuse the term after a crash.
+    RequestBeforeDurable,
+    /// An acknowledgement is sent before the entries are durable, so a crash can lose committed entries.
+    AckBeforeDurable,
+    /// An append rejection is sent before its term is durable.
+    RejectBeforeDurable,
+    /// A vote is never persisted.
+    VoteNotStored,
+    /// A new term is never persisted.
+    TermNotStored,
+    /// The leader counts itself when it appends, not when its disk has the entry (etcd#14370).
+    LeaderCountsUnwritten,
+    /// A write completion from an earlier term marks current entries as durable (etcd, "append ABA race").
+    CompletionOfAnyTerm,
+    /// A late write completion lowers the leader's durable index (openraft#1960: a single-voter group hung).
+    LateCompletionTakesBack,
+    /// A candidate's own vote of an earlier term counts in this one.
+    OwnVoteOfAnyTerm,
+
+    // --- commit and append ---
+    /// Entries of earlier terms commit by counting (Raft, section 5.4.2, figure 8).
+    OldTermsCommitByCounting,
+    /// A new leader appends no no-op, so entries of earlier terms stay uncommitted.
+    NoEntryOnTakingOffice,
+    /// A follower commits as far as its log goes, beyond what the message proves (scylla#9965).
+    FollowerCommitsItsTail,
+    /// A heartbeat commits what the follower is not known to have (scylla#10578).
+    HeartbeatCommitsUnproven,
+    /// A follower acknowledges its whole log instead of what the message proves.
+    AckOfWholeLog,
+    /// An append before the commit index is refused, for ever (scylla#9552).
+    RefusesBelowCommit,
+    /// An append truncates the follower's log although no term conflicts.
+    TruncatesWithoutConflict,
+    /// The leader counts an acknowledgement from an earlier term.
+    AckOfAnyTerm,
+    /// A stale rejection moves the next index back to entries that are already acknowledged.
+    RefusalBelowMatch,
+    /// Appends that were lost are never sent again (etcd#14633).
+    LostAppendsStayLost,
+    /// A follower whose next entries are compacted is sent no snapshot (openraft#1828, raft PR#31).
+    ForgottenEntriesNeedNoSnapshot,
+
+    // --- elections ---
+    /// A voter does not compare logs (Raft, section 5.4.1).
+    VotesForShorterLogs,
+    /// A follower votes for several candidates in one term.
+    VotesTwice,
+    /// A pre-vote request raises the receiver's term.
+    PreVoteRaisesTerms,
+    /// A pre-vote request with a lower term gets no response (etcd#8501).
+    LowerTermPreVoteUnanswered,
+    /// The higher term in a pre-vote rejection is not adopted (openraft#1796).
+    PreVoteRefusalTeachesNothing,
+    /// Pre-vote grants count as real votes (scylla bd168d5).
+    PreVotesCountAsVotes,
+    /// A pre-candidate ignores other candidates' requests (etcd#8334).
+    PreCandidateAnswersNobody,
+    /// A voter's second answer counts as another vote.
+    DuplicateVotesCount,
+    /// Votes of both halves of a joint configuration are counted together.
+    JointVotesCountTogether,
+    /// Learners' votes count.
+    LearnersVotesCount,
+    /// A leader with a lower term gets no response, so a node with a higher term never rejoins.
+    LowerTermLeaderUnanswered,
+    /// A leader that fails check-quorum does not step down.
+    SilenceKeepsTheLeader,
+
+    // --- transfer ---
+    /// `TimeoutNow` is sent before the transfer's target has the whole log.
+    TransferToLaggingVoter,
+    /// `TimeoutNow` is never resent, and the transfer never times out (openraft#1747).
+    LostTransferHangs,
+
+    // --- reads ---
+    /// Reads are answered before the leader has committed in its term (etcd#7331, raft PR#105).
+    ReadsBeforeCommitInTerm,
+    /// A heartbeat response from any round confirms all pending reads (etcd#20418).
+    AnyAnswerConfirmsReads,
+    /// One half of a joint configuration confirms reads.
+    ReadsConfirmedByOneHalf,
+    /// A forwarded read never times out if its request or response is lost.
+    LostForwardedReadHangs,
+
+    // --- configuration ---
+    /// Commitment needs one majority of all voters in a joint configuration, instead of two separate majorities.
+    JointEntriesCountTogether,
+    /// Learners count for commitment.
+    LearnersCount,
+    /// A leader outside the configuration counts itself.
+    RemovedLeaderCountsItself,
+    /// A leader does not step down after its removal commits.
+    RemovedLeaderStays,
+    /// A configuration stays in effect after its entry is truncated.
+    ConfigurationNotRolledBack,
+    /// A membership change starts before the leader has committed in its term.
+    ChangeBeforeCommitInTerm,
+    /// A membership change starts while another is in progress.
+    TwoChangesAtOnce,
+    /// A voter whose removal is uncommitted does not campaign (scylla 7533c84).
+    RemovedVoterMayNotStand,
+
+    // --- snapshots ---
+    /// A snapshot at or below the commit index is installed.
+    OldSnapshotInstalled,
+    /// The configuration in a snapshot is ignored.
+    SnapshotWithoutConfiguration,
+    /// Entries after an installed snapshot are kept although the log conflicts with the snapshot.
+    SnapshotKeepsTheLog,
+    /// A snapshot that was lost is not sent again.
+    LostSnapshotStaysLost,
+
+    // --- leases ---
+    /// A lease runs from the arrival of a heartbeat response, instead of from the sending of the heartbeat.
+    LeaseFromReceipt,
+    /// A lease stays valid during a leadership transfer (etcd#12704, openraft#1749).
+    LeaseKeptOnTransfer,
+    /// A lease lasts a full election timeout, with no margin for clock drift.
+    LeaseAsLongAsPromise,
+    /// The leader trusts the configured drift bound without measuring voters' clocks.
+    ClocksNotCompared,
+    /// A voter helps elect a new leader while the old leader's lease is valid.
+    LeaseNeedsNoPromise,
+    /// A restarted voter does not wait for a possible lease to expire before it votes.
+    RestartedVoterVotesAtOnce,
+
+    // --- recovery from data loss ---
+    /// A replica votes although it may have voted already, and forgotten it.
+    VotesInDoubt,
+    /// The leader counts acknowledgements from a replica that may have lost data.
+    ProvisionalAcksCount,
+    /// Recovery from data loss ends without asking the other voters for their terms.
+    DoubtNeedsNoSurvey,
+    /// A `SurveyResponse` to a request from before the restart is accepted.
+    AnySurveyCounts,
+    /// A replica with a blank disk assumes that the group is new, and votes immediately.
+    BlankReplicaVotesAtOnce,
+    /// A blank replica skips the survey of terms if the configuration names its incarnation, even as a voter.
+    NamedReplicaIsCertain,
+    /// A blank replica that replays the log mistakes a later configuration for the group's initial one.
+    PastConfigurationIsAFirstStart,
+    /// A follower that lacks entries it has acknowledged does not start recovery, and is never repaired.
+    LossGoesUnnoticed,
+    /// A leader immediately repeats a probe that a follower with a lost log has rejected.
+    RefusedProbeIsRepeated,
+
+    // --- request IDs across restarts ---
+    /// A restarted follower sends requests without changing its disk, so the next restart reuses their IDs.
+    LifeNotRecorded,
+    /// A restarted follower sends a request before the write that makes its ID unique is durable.
+    RequestBeforeLifeIsRecorded,
+    /// A `Survey` keeps its initial request ID after a leader is known, so old responses can match it.
+    SurveyKeepsItsNumber,
+    /// A forwarded command is reported as done without checking the committed entry's checksum.
+    AnyEntryIsTheSubmittedOne,
+
+    // --- liveness ---
+    /// Followers of an idle group do not notice that their leader is down (tikv#16429).
+    QuietLeaderStays,
+    /// Followers still treat a node as leader after its process has restarted.
+    AnotherLifeLeads,
+
+    // --- proposal outcomes ---
+    /// A duplicate of a forwarded proposal is appended again.
+    CopiesAreProposedAgain,
+    /// A proposal whose outcome is never learned does not time out (openraft#1747).
+    WaiterHangs,
+    /// A follower that waits for a commit hears of it only with the next heartbeat.
+    CommitWaitsForHeartbeat,
+}
+
+#[cfg(feature = "planted-bugs")]
+impl Bug {
+    /// All planted bugs.
+    pub const ALL: &[Self] = &[
+        Self::VoteBeforeDurable,
+        Self::RequestBeforeDurable,
+        Self::AckBeforeDurable,
+        Self::RejectBeforeDurable,
+        Self::VoteNotStored,
+        Self::TermNotStored,
+        Self::LeaderCountsUnwritten,
+        Self::CompletionOfAnyTerm,
+        Self::LateCompletionTakesBack,
+        Self::OwnVoteOfAnyTerm,
+        Self::OldTermsCommitByCounting,
+        Self::NoEntryOnTakingOffice,
+        Self::FollowerCommitsItsTail,
+        Self::HeartbeatCommitsUnproven,
+        Self::AckOfWholeLog,
+        Self::RefusesBelowCommit,
+        Self::TruncatesWithoutConflict,
+        Self::AckOfAnyTerm,
+        Self::RefusalBelowMatch,
+        Self::LostAppendsStayLost,
+        Self::ForgottenEntriesNeedNoSnapshot,
+        Self::VotesForShorterLogs,
+        Self::VotesTwice,
+        Self::PreVoteRaisesTerms,
+        Self::LowerTermPreVoteUnanswered,
+        Self::PreVoteRefusalTeachesNothing,
+        Self::PreVotesCountAsVotes,
+        Self::PreCandidateAnswersNobody,
+        Self::DuplicateVotesCount,
+        Self::JointVotesCountTogether,
+        Self::LearnersVotesCount,
+        Self::LowerTermLeaderUnanswered,
+        Self::SilenceKeepsTheLeader,
+        Self::TransferToLaggingVoter,
+        Self::LostTransferHangs,
+        Self::ReadsBeforeCommitInTerm,
+        Self::AnyAnswerConfirmsReads,
+        Self::ReadsConfirmedByOneHalf,
+        Self::LostForwardedReadHangs,
+        Self::JointEntriesCountTogether,
+        Self::LearnersCount,
+        Self::RemovedLeaderCountsItself,
+        Self::RemovedLeaderStays,
+        Self::ConfigurationNotRolledBack,
+        Self::ChangeBeforeCommitInTerm,
+        Self::TwoChangesAtOnce,
+        Self::RemovedVoterMayNotStand,
+        Self::OldSnapshotInstalled,
+        Self::SnapshotWithoutConfiguration,
+        Self::SnapshotKeepsTheLog,
+        Self::LostSnapshotStaysLost,
+        Self::LeaseFromReceipt,
+        Self::ClocksNotCompared,
+        Self::LeaseKeptOnTransfer,
+        Self::LeaseAsLongAsPromise,
+        Self::LeaseNeedsNoPromise,
+        Self::RestartedVoterVotesAtOnce,
+        Self::VotesInDoubt,
+        Self::ProvisionalAcksCount,
+        Self::DoubtNeedsNoSurvey,
+        Self::AnySurveyCounts,
+        Self::BlankReplicaVotesAtOnce,
+        Self::NamedReplicaIsCertain,
+        Self::PastConfigurationIsAFirstStart,
+        Self::LossGoesUnnoticed,
+        Self::RefusedProbeIsRepeated,
+        Self::LifeNotRecorded,
+        Self::RequestBeforeLifeIsRecorded,
+        Self::SurveyKeepsItsNumber,
+        Self::AnyEntryIsTheSubmittedOne,
+        Self::QuietLeaderStays,
+        Self::AnotherLifeLeads,
+        Self::CopiesAreProposedAgain,
+        Self::WaiterHangs,
+        Self::CommitWaitsForHeartbeat,
+    ];
+}
