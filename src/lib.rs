@@ -47,9 +47,12 @@ pub mod merge;
 #[cfg(doc)]
 #[path = "raft/lib.rs"]
 pub mod raft;
-// There the client's `crate::` is this crate.
+// Under rustdoc, `crate::` in the sources of `client` and `raft` means this crate.
 #[cfg(doc)]
-use client::{api, core, drivers};
+use {
+    client::{api, core, drivers},
+    raft::{state, types},
+};
 
 // The server's internals, public for its tools and tests; ARCHITECTURE.md has their map.
 #[cfg(feature = "server")]
