@@ -271,8 +271,27 @@ fn cargo_test_runs_the_unit_tests_of_every_crate_once() {
     let read = |path| std::fs::read_to_string(repository().join(path)).unwrap();
     let (workspace, units) = (read("Cargo.toml"), read("tests/units/Cargo.toml"));
     let list = |start| workspace.split_once(start).unwrap().1.split(']').next().unwrap().split('"');
-    for member in list("\nmembers = [").filter(|it| it.starts_with("src/")) {
+    for member in workspace.split('"').filter(|it| it.starts_with("src/")) {
         let is_default = list("\ndefault-members = [").any(|it| it == member);
         assert_ne!(is_default, units.contains(&format!("/{member}/lib.rs")), "{member}");
+    }
+}
+
+#[test]
+fn crates_keep_the_layers_that_the_guide_draws() {
+    let guide = include_str!("../../ARCHITECTURE.md").split_once("## Code map").unwrap().1;
+    let rows = guide.split("```").nth(1).unwrap().lines().filter_map(|it| it.split('│').nth(1));
+    let order: Vec<&str> = rows.rev().flat_map(str::split_whitespace).collect();
+    let rank = |name: &str| order.iter().position(|&it| it == name).expect(name);
+    for folder in std::fs::read_dir(repository().join("src")).unwrap().map(Result::unwrap) {
+        let Ok(text) = std::fs::read_to_string(folder.path().join("Cargo.toml")) else { continue };
+        let name = folder.file_name().into_string().unwrap();
+        let own_rank = rank(&name);
+        for line in text.lines().take_while(|&it| it != "[dev-dependencies]") {
+            let package = line.split(['.', ' ']).next().unwrap().replace('-', "_");
+            if let Some(imported) = folder_of_crate(&package) {
+                assert!(rank(&imported[0]) < own_rank, "{name} imports {package}");
+            }
+        }
     }
 }
