@@ -224,7 +224,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         let mut borders = Vec::with_capacity(segment.width);
         while let Some(Part::Byte(byte)) = self.next_part(&mut source)? {
             let border = match borders.last() {
-                Some(&last) => self.extend((&wanted, &borders), last, byte)?,
+                Some(&last) => self.extend(&wanted, &borders, last, byte)?,
                 None => 0,
             };
             wanted.push(byte);
@@ -232,7 +232,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         }
         let mut length = 0;
         for (at, &byte) in text.iter().enumerate() {
-            length = self.extend((&wanted, &borders), length, byte)?;
+            length = self.extend(&wanted, &borders, length, byte)?;
             if length == wanted.len() {
                 return Ok(Some(at + 1 - length));
             }
@@ -243,7 +243,8 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
     /// The longest prefix of `wanted` that ends with `byte`, if one of `length` ended before it.
     fn extend(
         &mut self,
-        (wanted, borders): (&[u8], &[usize]),
+        wanted: &[u8],
+        borders: &[usize],
         mut length: usize,
         byte: u8,
     ) -> Result<usize, Stopped> {

@@ -106,7 +106,7 @@ impl Interpreter {
                 (&mut Run::new(prices, &mut self.buffers, None, 0), self.environment);
             self.state.begin_generation();
             check_loaded(
-                &self.state.load(terms, run, (chunk, globals.loading), globals.proxy),
+                &self.state.load(terms, run, chunk, globals.loading, globals.proxy),
                 prices,
             )?;
             Ok(run.registry.close().map(|(function, _)| function).collect())
@@ -137,12 +137,12 @@ impl Interpreter {
         let input = [invocation.keys, invocation.args].map(|it| keep_strings(state.heap(), it));
         let mut name = None;
         let outcome = if let Some(wanted) = invocation.function {
-            check_loaded(&state.load(terms, run, (chunk, globals.loading), globals.proxy), prices)?;
+            check_loaded(&state.load(terms, run, chunk, globals.loading, globals.proxy), prices)?;
             let (function, callback) = run.registry.close_and_take(wanted)?;
             name = Some(function.name);
-            state.invoke(run, (callback, globals.function), input)
+            state.invoke(run, callback, globals.function, input)
         } else {
-            state.eval(terms, run, (chunk, globals.script), input)
+            state.eval(terms, run, chunk, globals.script, input)
         };
         let meter = &Meter::new(outcome.heap, prices);
         match outcome.ending {

@@ -75,7 +75,8 @@ fn targets<T: Copy + Ord>(owners: &[T], holders: &[T]) -> BTreeMap<T, usize> {
 pub(super) fn spread_replicas(
     groups: &mut [GroupInfo],
     nodes: &[NodeId],
-    (policy, slots): (&Policy, &BTreeMap<GroupId, u16>),
+    policy: &Policy,
+    slots: &BTreeMap<GroupId, u16>,
 ) {
     let mut counts = Counts::of(groups, nodes);
     let newcomers: Vec<_> = counts.0.iter().filter(|it| *it.1 == 0).map(|it| *it.0).collect();

@@ -28,7 +28,7 @@ impl ShardMap {
     /// that is longer ago than is remembered.
     ///
     /// What that epoch itself has moved is nothing that is on its way still: of that the group's own log knows.
-    pub fn whom_to_ask(&self, slot: Slot, (group, epoch): (GroupId, u64)) -> Option<GroupId> {
+    pub fn whom_to_ask(&self, slot: Slot, group: GroupId, epoch: u64) -> Option<GroupId> {
         let mut owner = self.group_of(slot);
         let mut named = Some(owner).filter(|&owner| owner != group);
         let to_come = self.handovers().rev().take_while(|handover| handover.epoch > epoch);
@@ -136,7 +136,7 @@ mod tests {
             let epoch = self.epoch(group);
             match self.owners(epoch) {
                 (was, is) if was != is && is == group && epoch > self.since => was,
-                _ => self.master.latest().whom_to_ask(SLOT, (group, epoch)).expect("remembered"),
+                _ => self.master.latest().whom_to_ask(SLOT, group, epoch).expect("remembered"),
             }
         }
     }
@@ -179,8 +179,8 @@ mod tests {
         let map = master.latest();
         assert_eq!(map.handovers().count(), HANDOVERS_KEPT);
         assert_eq!(map.group_of(SLOT), GroupId(3));
-        assert_eq!(map.whom_to_ask(SLOT, (GroupId(3), 1)), Some(GroupId(2)));
-        assert_eq!(map.whom_to_ask(SLOT, (GroupId(1), 1)), Some(GroupId(3)));
+        assert_eq!(map.whom_to_ask(SLOT, GroupId(3), 1), Some(GroupId(2)));
+        assert_eq!(map.whom_to_ask(SLOT, GroupId(1), 1), Some(GroupId(3)));
         let before = master.query(map.epoch - 1).expect("remembered");
         assert_eq!(before.handovers().count(), HANDOVERS_KEPT - 1);
         let parts = before.parts();

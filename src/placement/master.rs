@@ -167,7 +167,8 @@ impl Master {
     /// If `newest` is older than the latest map or not older than `epoch`, or no group would be left.
     pub fn reconcile(
         &mut self,
-        (newest, epoch): (ShardMap, u64),
+        newest: ShardMap,
+        epoch: u64,
         abandoned: &[GroupId],
         losses: Losses,
         at: WallTime,

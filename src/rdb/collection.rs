@@ -159,7 +159,8 @@ pub(crate) const fn type_of(code: u8) -> Option<Type> {
 /// Reads the encoding of this code. A collection of more than `size_max` bytes is too large.
 pub(crate) fn read(
     input: &mut Input<impl Read>,
-    (code, kind): (u8, Type),
+    code: u8,
+    kind: Type,
     size_max: usize,
 ) -> Result<Value, Error> {
     let (collection, text_max) = (Some(Collection::new(kind)), input.text_max);

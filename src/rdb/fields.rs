@@ -94,7 +94,7 @@ pub fn postponed(deadline: u64, by_ms: i64) -> u64 {
 }
 
 /// Writes a field of [`OF_REDIS`] or [`OF_VALKEY`].
-pub(crate) fn write(field: Element<'_>, (code, earliest): (u8, u64), out: &mut impl Output) {
+pub(crate) fn write(field: Element<'_>, code: u8, earliest: u64, out: &mut impl Output) {
     let Element { name, value, deadline } = field;
     if code == OF_REDIS {
         push_number(out, if deadline == 0 { 0 } else { deadline - earliest + 1 });

@@ -125,7 +125,8 @@ impl ConsumerGroup {
 /// Reads the state of a stream of `length` entries. `None` if a name is too long, or it needs more than `room` bytes.
 pub(crate) fn read(
     input: &mut Input<impl Read>,
-    (code, length): (u8, u64),
+    code: u8,
+    length: u64,
     room: usize,
 ) -> Result<Option<StreamState>, Error> {
     let mut state = StreamState::EMPTY;
@@ -258,7 +259,8 @@ fn known(number: u64) -> Option<u64> {
 /// Writes the state of a stream of `length` entries that begins at `first`. [`PLAIN`] is for streams without groups.
 pub(crate) fn write(
     state: &StreamState,
-    (code, length): (u8, u64),
+    code: u8,
+    length: u64,
     first: StreamId,
     out: &mut impl Output,
 ) {

@@ -102,7 +102,7 @@ impl Outline {
         }
         for element @ Element { name, value, .. } in run {
             if let Some(earliest) = self.earliest {
-                fields::write(element, (code, earliest), out);
+                fields::write(element, code, earliest, out);
                 continue;
             }
             push_string(out, if self.kind == Type::List { value } else { name });
@@ -120,7 +120,7 @@ impl Outline {
             for number in [length, ms, sequence] {
                 push_number(out, number);
             }
-            groups::write(state, (code, length), self.first, out);
+            groups::write(state, code, length, self.first, out);
         }
     }
 }

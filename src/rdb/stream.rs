@@ -50,13 +50,13 @@ pub(crate) fn read(
     let (length, last) = (input.length()?, StreamId::new(input.length()?, input.length()?));
     if input.rules.has_consumer_groups() {
         let room = size_max.saturating_sub(decoder.stream.size());
-        match groups::read(input, (code, length), room)? {
+        match groups::read(input, code, length, room)? {
             Some(mut state) => {
                 if code == groups::PLAIN && input.rules.estimates_entries_read() {
                     let first =
                         decoder.stream.elements().nth(1).map(|[id, _]| StreamId::from_bytes(id));
                     for group in &mut state.groups {
-                        group.entries_read = entries_up_to(group.last, (first, last), length);
+                        group.entries_read = entries_up_to(group.last, first, last, length);
                     }
                 }
                 decoder.stream.set_stream_state(state);
@@ -80,7 +80,8 @@ pub(crate) fn read(
 /// it assumes that no entry was ever removed, and knows the count only at the ends of the stream.
 fn entries_up_to(
     id: StreamId,
-    (first, last): (Option<StreamId>, StreamId),
+    first: Option<StreamId>,
+    last: StreamId,
     length: u64,
 ) -> Option<u64> {
     match first {

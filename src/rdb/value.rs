@@ -57,7 +57,7 @@ pub(crate) fn read(
     size_max: usize,
 ) -> Result<Value, Error> {
     if let Some(kind) = collection::type_of(code) {
-        return collection::read(input, (code, kind), size_max);
+        return collection::read(input, code, kind, size_max);
     }
     match code {
         code::STRING => Ok(input.string()?.map_or(Value::TooLarge, Value::String)),

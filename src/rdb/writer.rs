@@ -100,7 +100,7 @@ impl<W: Write> Writer<W> {
         expiry_ms: Option<i64>,
     ) -> io::Result<()> {
         let (outline, state) = (value.outline(), value.stream_state());
-        let mut open = self.begin_collection(key, (&outline, state), expiry_ms);
+        let mut open = self.begin_collection(key, &outline, state, expiry_ms);
         open.add(value.run())?;
         open.end(state)
     }
@@ -109,7 +109,8 @@ impl<W: Write> Writer<W> {
     pub fn begin_collection<'a>(
         &'a mut self,
         key: &[u8],
-        (outline, state): (&'a Outline, &StreamState),
+        outline: &'a Outline,
+        state: &StreamState,
         expiry_ms: Option<i64>,
     ) -> OpenCollection<'a, W> {
         let (code, header) = match outline.code(state) {

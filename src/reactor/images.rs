@@ -134,8 +134,8 @@ impl Images {
         // The state of a group that has left is empty: its images alone hold the keys.
         let machine = |group| positions.get(&group).map(|&i| &replicas[i].machine);
         let state = |group| machine(group).filter(|machine| !machine.is_suspended());
-        core.snapshots.measure(now, (&state, &pages), &mut costs);
-        backups.measure(now, (&state, &pages), &mut costs);
+        core.snapshots.measure(now, &state, &pages, &mut costs);
+        backups.measure(now, &state, &pages, &mut costs);
         let skipped = costs.iter().map(|cost| cost.group).filter(|&group| state(group).is_none());
         self.skipped.extend(skipped.filter(|&group| machine(group).is_some()));
         costs

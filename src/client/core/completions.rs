@@ -83,7 +83,8 @@ impl Completions {
         ticket: u64,
         result: (Effect, i64),
         evidence: Evidence,
-        (buffer, value): (Vec<u8>, Range<usize>),
+        buffer: Vec<u8>,
+        value: Range<usize>,
         is_long: bool,
     ) {
         self.applied(ticket, result, evidence, value);

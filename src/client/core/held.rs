@@ -41,7 +41,8 @@ impl Held {
         &mut self,
         key @ (ticket, token): Key,
         evidence: Evidence,
-        (notice, range): (&[u8], Range<usize>),
+        notice: &[u8],
+        range: Range<usize>,
         now: Time,
         out: &mut Completions,
     ) -> Option<Time> {

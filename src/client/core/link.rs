@@ -71,11 +71,7 @@ pub(super) struct Loan {
 }
 
 impl Link {
-    pub(super) fn new(
-        purpose: Purpose,
-        group: GroupId,
-        (begun_at, deadline): (Time, Time),
-    ) -> Self {
+    pub(super) fn new(purpose: Purpose, group: GroupId, begun_at: Time, deadline: Time) -> Self {
         Self {
             purpose,
             group,

@@ -126,7 +126,8 @@ impl Shape {
     pub(super) fn fail(
         self,
         ticket: u64,
-        (outcome, evidence): (Outcome<'static>, Evidence),
+        outcome: Outcome<'static>,
+        evidence: Evidence,
         completions: &mut Completions,
     ) {
         let count = if let Self::Operations(count) = self { count } else { 1 };
@@ -148,7 +149,7 @@ impl Shape {
                 let evidence = Evidence { atomic: count > 1, ..evidence };
                 for (ticket, [status, number @ ..]) in (ticket..).zip(rows.as_chunks::<9>().0) {
                     let number = i64::from_le_bytes(*number);
-                    settle(ticket, (Status::from_number(*status), number), evidence, completions);
+                    settle(ticket, Status::from_number(*status), number, evidence, completions);
                 }
                 return;
             }
@@ -156,20 +157,20 @@ impl Shape {
                 let evidence = Evidence { atomic: count > 1, ..evidence };
                 for (at, ticket) in (ticket..).take(count).enumerate() {
                     let status = if at == failed { status } else { Status::Aborted };
-                    settle(ticket, (status, 0), evidence, completions);
+                    settle(ticket, status, 0, evidence, completions);
                 }
                 return;
             }
             (_, error) => {
                 let outcome = Outcome::Rejected(rejection_by(error));
-                return self.fail(ticket, (outcome, evidence), completions);
+                return self.fail(ticket, outcome, evidence, completions);
             }
         };
-        completions.applied_in(ticket, result, evidence, (bytes, value), is_long);
+        completions.applied_in(ticket, result, evidence, bytes, value, is_long);
     }
 }
 
-fn settle(ticket: u64, (status, number): (Status, i64), evidence: Evidence, to: &mut Completions) {
+fn settle(ticket: u64, status: Status, number: i64, evidence: Evidence, to: &mut Completions) {
     match meaning_of(status) {
         Ok(effect) => to.applied(ticket, (effect, number), evidence, 0..0),
         Err(rejection) => to.failed(ticket, Outcome::Rejected(rejection), evidence),

@@ -235,7 +235,7 @@ impl Shared {
         self.next_connection += 1;
         let deadline = self.now + self.options.connect_timeout;
         self.wake_before(deadline);
-        self.links.insert(connection, Link::new(purpose, group, (self.now, deadline)));
+        self.links.insert(connection, Link::new(purpose, group, self.now, deadline));
         self.actions.push_back(Action::Connect { connection, address });
         self.counters.connections += 1;
         connection
@@ -334,7 +334,7 @@ impl Shared {
     pub(super) fn reroute_staged(&mut self, mut staged: Staged) {
         let session =
             (staged.first_sequence != Sequence(0)).then(|| (SessionId::default(), Sequence(1)));
-        let frame = staged.builder.seal((0, GroupId::default()), session, SealedRequest::default());
+        let frame = staged.builder.seal(0, GroupId::default(), session, SealedRequest::default());
         strays_of(&frame, &staged.callers, &mut self.strays);
         self.recycle_staged(staged);
     }
@@ -346,8 +346,15 @@ impl Shared {
     }
 
     /// Holds back the outcome of a call that left its client waiting: see [`Held::hold`].
-    pub(super) fn hold(&mut self, key: Key, evidence: Evidence, notice: (&[u8], Range<usize>)) {
-        if let Some(until) = self.held.hold(key, evidence, notice, self.now, &mut self.completions)
+    pub(super) fn hold(
+        &mut self,
+        key: Key,
+        evidence: Evidence,
+        notice: &[u8],
+        range: Range<usize>,
+    ) {
+        if let Some(until) =
+            self.held.hold(key, evidence, notice, range, self.now, &mut self.completions)
         {
             self.wake_before(until);
         }

@@ -39,8 +39,8 @@ macro_rules! transactions {
                     let returned = body(Transaction { client, attempt, giver: Some(giver) }).await;
                     let attempt = take().map(|mut ended| std::mem::take(&mut ended.1));
                     let attempt = attempt.ok_or(TransactionError::Unsupported("the closure has kept its argument"))?;
-                    let moment = (self.now(), wall_time());
-                    let commit = Commit::begin(attempt, returned.is_ok(), moment, retries.patience());
+                    let (now, wall) = (self.now(), wall_time());
+                    let commit = Commit::begin(attempt, returned.is_ok(), now, wall, retries.patience());
                     let verdict = self.conclude(commit).await;
                     let pause = match retries.judge(returned, verdict, self.now()) {
                         ControlFlow::Break(result) => return result,

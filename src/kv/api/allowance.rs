@@ -142,7 +142,7 @@ impl Room {
     };
 
     /// The room under an allowance. `before`: the size of the tables. `others`: the size of sessions and metadata.
-    pub(crate) fn new(allowance: Allowance, limits: &Limits, (before, others): (u64, u64)) -> Self {
+    pub(crate) fn new(allowance: Allowance, limits: &Limits, before: u64, others: u64) -> Self {
         let bytes_max =
             if is_planted(PlantedBug::AllowanceIgnored) { u64::MAX } else { allowance.bytes_max };
         let reserve = bytes_max / 16 + limits.reserve_min;

@@ -121,8 +121,20 @@ pub(crate) struct Origin {
     pub(crate) place: Place,
 }
 
+/// A key together with the number of its database.
+#[derive(Clone, Copy)]
+pub(crate) struct DatabaseKey<'a> {
+    pub(crate) database: u8,
+    pub(crate) key: &'a [u8],
+}
+
 /// A call's place in the log, its limits, and its room in memory.
-pub(crate) type Bounds<'a> = (Origin, &'a Limits, Room);
+#[derive(Clone, Copy)]
+pub(crate) struct Bounds<'a> {
+    pub(crate) origin: Origin,
+    pub(crate) limits: &'a Limits,
+    pub(crate) room: Room,
+}
 
 impl<'a> Keyspace<'a> {
     /// A keyspace for a read.
@@ -130,9 +142,16 @@ impl<'a> Keyspace<'a> {
         state: &'a State,
         dispatcher: Handler,
         slot: Slot,
-        (origin, limits): (Origin, &'a Limits),
+        origin: Origin,
+        limits: &'a Limits,
     ) -> Self {
-        Self::of(Access::Read(state), dispatcher, slot, (origin, limits, state.read_room))
+        let bounds = Bounds { origin, limits, room: state.read_room };
+        Self::of(Access::Read(state), dispatcher, slot, bounds)
+    }
+
+    /// Returns the bounds of the current call, for running part of it on copied keys.
+    pub(crate) const fn bounds(&self) -> Bounds<'a> {
+        Bounds { origin: self.origin, limits: self.limits, room: self.room }
     }
 
     /// A keyspace for a call that may write.
@@ -149,7 +168,7 @@ impl<'a> Keyspace<'a> {
         access: Access<'a>,
         dispatcher: Handler,
         slot: Slot,
-        (origin, limits, room): Bounds<'a>,
+        Bounds { origin, limits, room }: Bounds<'a>,
     ) -> Self {
         Self {
             access,
@@ -427,7 +446,7 @@ impl<'a> Keyspace<'a> {
 
     /// A key's collection; an empty one if the key is not there.
     pub(crate) fn collection(&self, key: &[u8], kind: Kind) -> Result<Collection<'_>, Failure> {
-        self.collection_of((key, self.entry(key)), kind, None)
+        self.collection_of(key, self.entry(key), kind, None)
     }
 
     /// A key's collection, counted as [`Self::look_up`] does.
@@ -436,7 +455,7 @@ impl<'a> Keyspace<'a> {
         key: &[u8],
         kind: Kind,
     ) -> Result<Collection<'_>, Failure> {
-        self.collection_of((key, self.look_up(key)), kind, None)
+        self.collection_of(key, self.look_up(key), kind, None)
     }
 
     /// Like [`Self::look_up_collection`], for a command that uses only the elements of these names.
@@ -446,12 +465,13 @@ impl<'a> Keyspace<'a> {
         kind: Kind,
         names: &[&[u8]],
     ) -> Result<Collection<'_>, Failure> {
-        self.collection_of((key, self.look_up(key)), kind, Some(names))
+        self.collection_of(key, self.look_up(key), kind, Some(names))
     }
 
     fn collection_of<'e>(
         &self,
-        (key, entry): (&[u8], Option<&'e Entry>),
+        key: &[u8],
+        entry: Option<&'e Entry>,
         kind: Kind,
         names: Option<&[&[u8]]>,
     ) -> Result<Collection<'e>, Failure> {
@@ -511,7 +531,7 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Sets a key to the value of an entry from a slot whose time is `behind` milliseconds behind this slot's.
-    pub(crate) fn store_copy(&mut self, key: &[u8], (entry, expiry): (&Entry, u64), behind: i64) {
+    pub(crate) fn store_copy(&mut self, key: &[u8], entry: &Entry, expiry: u64, behind: i64) {
         if let Some(kind) = entry.kind() {
             self.note_created(key, kind);
         }

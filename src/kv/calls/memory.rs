@@ -81,7 +81,7 @@ impl Keyspace<'_> {
         let slot = self.slot;
         let State { tables, removals, .. } = self.state_mut();
         let after = tables.all_data().bytes;
-        removals.note(tables, (slot, nonce), before.saturating_sub(after));
+        removals.note(tables, slot, nonce, before.saturating_sub(after));
         self.check_data()?;
         // Its records in other slots of the group are padded to what their writes will add. Only a group that is nearly
         // full has to look for them among all its records.

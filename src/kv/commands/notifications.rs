@@ -75,11 +75,11 @@ pub(super) fn observe(
             is_same
         });
     }
-    record((event, space.named_events), &touches, space.tables_mut().recorder_mut());
+    record(event, space.named_events, &touches, space.tables_mut().recorder_mut());
     Ok(())
 }
 
-fn record((event, named): (Event, &[Label]), touches: &[Touch], recorder: &mut Recorder) {
+fn record(event: Event, named: &[Label], touches: &[Touch], recorder: &mut Recorder) {
     let mut add = |label, touch: &Touch| recorder.add_key(label, touch.database, &touch.key);
     for (position, touch) in touches.iter().enumerate() {
         let has_lived = !touch.is_gone || matches!(event, Named);

@@ -36,12 +36,12 @@ impl Locker {
             LockKind::Reserved => self.seniority.is_none_or(|own| lock.rank < own),
             kind => kind.is_granted() && Some(lock.owner) != self.owner,
         });
-        found.map(Conflict::of)
+        found.map(|(lock, key)| Conflict::of(lock, key))
     }
 }
 
 impl Conflict {
-    pub(crate) const fn of((lock, key): (&Lock, KeyLock)) -> Self {
+    pub(crate) const fn of(lock: &Lock, key: KeyLock) -> Self {
         let (owner, since) = match lock.kind {
             LockKind::Prepared => (lock.owner, lock.rank),
             LockKind::Pipeline => (lock.owner, u64::MAX),
@@ -89,7 +89,7 @@ pub(crate) fn conflict_in(
     tables.locks().filter(|lock| counts(lock)).find_map(|lock| {
         let key =
             lock.keys.iter().find(|key| key.slot().is_none_or(|slot| slots.contains(&slot)))?;
-        Some(Conflict::of((lock, key.exclusive())))
+        Some(Conflict::of(lock, key.exclusive()))
     })
 }
 

@@ -88,7 +88,7 @@ impl QueuePosition {
         tables
             .has_queue()
             .then(|| find(tables, key, |place| self.follows(place)))?
-            .map(Conflict::of)
+            .map(|(lock, key)| Conflict::of(lock, key))
     }
 }
 
@@ -98,8 +98,10 @@ impl QueuePosition {
 /// stop the transactions on all their other keys.
 pub(crate) fn enter(
     tables: &mut SlotTables,
-    (keeper, kind): (Slot, LockKind),
-    (ticket, arrival): (u64, u64),
+    keeper: Slot,
+    kind: LockKind,
+    ticket: u64,
+    arrival: u64,
     mut wanted: WantedKeys,
 ) -> Vec<u8> {
     let earlier = place_of(tables, keeper, ticket).filter(|place| place.kind == kind);

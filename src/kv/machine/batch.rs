@@ -16,7 +16,7 @@ use crate::api::allowance::{Allowance, DataLimit, Grant, Room, Shortage};
 use crate::api::command::{Answer, Command, Operation, Place, SessionError, Status};
 use crate::api::limits::Limits;
 use crate::api::reply_bytes::ReplyBytes;
-use crate::calls::keyspace::Origin;
+use crate::calls::keyspace::{Bounds, Origin};
 use crate::commands::entry;
 use crate::commands::native::direct;
 use crate::commands::native::execute::{Outcome, execute, execute_at};
@@ -256,9 +256,10 @@ impl<'a> Batch<'a> {
                 ((Status::Ok, 0), Some(reply))
             }
             Operation::Call { slot, call } => {
-                let bounds = (Origin { group: self.group, place }, self.limits, self.room());
-                let whose = (slot, self.owner, self.string_max);
-                match entry::execute(self.state, whose, call, bounds, &mut self.buffer) {
+                let origin = Origin { group: self.group, place };
+                let bounds = Bounds { origin, limits: self.limits, room: self.room() };
+                let Self { state, owner, string_max, buffer, .. } = self;
+                match entry::execute(state, slot, *owner, *string_max, call, bounds, buffer) {
                     Ok(Status::Ok) => ((Status::Ok, 0), Some(ReplyBytes::from(&self.buffer[..]))),
                     Ok(Status::WindowExceeded) => {
                         self.is_full = true;
@@ -365,8 +366,8 @@ impl<'a> Batch<'a> {
 
     /// What the entry's allowance and limit leave to the next command.
     pub(super) fn room(&self) -> Room {
-        let held = (self.state.tables.bytes(), self.other_bytes + self.replied as u64);
-        let mut room = Room::new(self.grant.allowance, self.limits, held);
+        let (before, others) = (self.state.tables.bytes(), self.other_bytes + self.replied as u64);
+        let mut room = Room::new(self.grant.allowance, self.limits, before, others);
         room.is_last_chance = self.grant.allowance.is_final && self.rules.drains_when_full();
         if let Some(limit) = self.grant.data_limit {
             room.limit_data(limit, &self.state.tables);

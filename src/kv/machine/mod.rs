@@ -100,13 +100,15 @@ impl Machine {
     pub fn of_version(version: ClusterVersion, group: GroupId, served: &SlotSet) -> Self {
         let (applied, sessions) = (Applied { version, ..Applied::default() }, Sessions::default());
         let state = State::new(served);
-        Self::from_parts(group, applied, (sessions, state, Metadata::default()))
+        Self::from_parts(group, applied, sessions, state, Metadata::default())
     }
 
     pub(crate) fn from_parts(
         group: GroupId,
         applied: Applied,
-        (sessions, mut state, metadata): (Sessions, State, Metadata),
+        sessions: Sessions,
+        mut state: State,
+        metadata: Metadata,
     ) -> Self {
         state.tables.set_moment(applied.moment(group));
         state.tables.note_upheaval();
@@ -310,7 +312,7 @@ impl Machine {
         let State { tables, read_room, read_reply_max, .. } = self.state_mut();
         let allowance =
             Allowance { bytes_max: tables.bytes().saturating_add(bytes), is_final: true };
-        *read_room = Room::new(allowance, &Limits::STANDARD, (tables.bytes(), 0));
+        *read_room = Room::new(allowance, &Limits::STANDARD, tables.bytes(), 0);
         *read_reply_max = tables.bytes().saturating_add(reply_bytes);
     }
 
@@ -433,8 +435,8 @@ impl Machine {
             return (Status::WrongSlot, Vec::new());
         }
         let place = Place { index: self.applied.index, position: 0 };
-        let bounds = (Origin { group: self.group, place }, &self.limits);
-        entry::read(self.state(), (slot, owner), call, bounds)
+        let origin = Origin { group: self.group, place };
+        entry::read(self.state(), slot, owner, call, origin, &self.limits)
     }
 
     /// What a client must wait for after [`Self::get_all`] has refused a key because of a lock.

@@ -48,7 +48,7 @@ impl Machine {
             state => return Err(SlotError::WrongState { slot, state }),
         };
         let table = self.tables().share_table(slot);
-        let export = SlotExport::new(slot, table, (is_final, self.time_of(slot, self.clock())));
+        let export = SlotExport::new(slot, table, is_final, self.time_of(slot, self.clock()));
         Ok(export.counted_by(self.rules()))
     }
 

@@ -16,7 +16,7 @@ impl Machine {
     /// Gives reads the room that an entry has now, and none for replies beyond the state.
     pub(crate) fn limit_reads_as_entries(&mut self) {
         let bytes = self.tables().bytes();
-        let room = Room::new(self.grant.allowance, &self.limits, (bytes, 0));
+        let room = Room::new(self.grant.allowance, &self.limits, bytes, 0);
         (self.state_mut().read_room, self.state_mut().read_reply_max) = (room, bytes);
     }
 

@@ -17,7 +17,7 @@ use sunstar_txn::encoding::slots_of;
 
 use crate::api::allowance::Room;
 use crate::api::limits::Limits;
-use crate::calls::keyspace::{Keyspace, Origin};
+use crate::calls::keyspace::{Bounds, Keyspace, Origin};
 use crate::commands::cross::participant::{commit_prepared, execute};
 use crate::commands::cross::prepared::Prepared;
 use crate::commands::dispatch::run_command;
@@ -126,7 +126,8 @@ impl Decisions {
         for entry in content.table().entries() {
             state.tables.raw_cursor(slot, entry.name()).put_copy(entry, 0, entry.expiry());
         }
-        let bounds = (Origin::default(), &Limits::STANDARD, Room::UNLIMITED);
+        let bounds =
+            Bounds { origin: Origin::default(), limits: &Limits::STANDARD, room: Room::UNLIMITED };
         let mut space = Keyspace::write(&mut state, run_command, slot, bounds);
         // No two of these transactions write the same key, so any order will do.
         let own = self.decided(content).iter().try_for_each(|it| commit_prepared(&mut space, it));

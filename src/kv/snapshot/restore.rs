@@ -168,8 +168,8 @@ impl Restore {
     pub fn finish(self) -> Result<Machine, RestoreError> {
         let applied = self.applied.ok_or(RestoreError::Incomplete)?;
         let expected = self.ended.ok_or(RestoreError::Incomplete)?;
-        let parts = (self.sessions, self.state, Metadata::new(Bytes::copy_of(&self.metadata)));
-        let machine = Machine::from_parts(self.group, applied, parts);
+        let metadata = Metadata::new(Bytes::copy_of(&self.metadata));
+        let machine = Machine::from_parts(self.group, applied, self.sessions, self.state, metadata);
         let found = machine.state_hash();
         if found == expected { Ok(machine) } else { Err(RestoreError::BadHash { expected, found }) }
     }

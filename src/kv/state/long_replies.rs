@@ -26,7 +26,8 @@ impl LongReplies {
     /// Keeps a reply, unless those before it take more than `bytes_max` already.
     pub(crate) fn keep(
         &mut self,
-        (parts, handle): (ReplyParts, Handle),
+        parts: ReplyParts,
+        handle: Handle,
         bytes_max: usize,
         now_ms: u64,
     ) -> bool {
@@ -45,7 +46,9 @@ impl LongReplies {
     /// Appends up to `length` bytes from `offset` on to `out`. Returns whether the reply is here.
     pub(crate) fn fetch(
         &mut self,
-        (token, offset, length): (&Token, usize, usize),
+        token: &Token,
+        offset: usize,
+        length: usize,
         now_ms: u64,
         out: &mut Vec<u8>,
     ) -> bool {

@@ -19,7 +19,7 @@ pub(crate) struct Removals {
 
 impl Removals {
     /// Records that the writes which the transaction with this nonce is preparing in `slot` will free `bytes`.
-    pub(crate) fn note(&mut self, tables: &SlotTables, (slot, nonce): (Slot, u64), bytes: u64) {
+    pub(crate) fn note(&mut self, tables: &SlotTables, slot: Slot, nonce: u64, bytes: u64) {
         if bytes == 0 {
             self.all.remove(&(slot, nonce));
             return;

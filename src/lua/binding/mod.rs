@@ -98,7 +98,8 @@ impl State {
         &mut self,
         terms: Terms,
         natives: &mut dyn Natives,
-        (chunk, globals): (Kept, Kept),
+        chunk: Kept,
+        globals: Kept,
         input: Input,
     ) -> Outcome<'_> {
         let (terms, input) = (terms.into(), input.map(|it| it.0));
@@ -115,7 +116,8 @@ impl State {
         &mut self,
         terms: Terms,
         natives: &mut dyn Natives,
-        (chunk, globals): (Kept, Kept),
+        chunk: Kept,
+        globals: Kept,
         proxy: Kept,
     ) -> Outcome<'_> {
         self.metered(|main, out| {
@@ -130,7 +132,8 @@ impl State {
     pub(crate) fn invoke(
         &mut self,
         natives: &mut dyn Natives,
-        (function, globals): (Kept, Kept),
+        function: Kept,
+        globals: Kept,
         input: Input,
     ) -> Outcome<'_> {
         self.metered(|main, out| {

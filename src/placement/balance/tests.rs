@@ -65,9 +65,9 @@ fn random_groups(random: &mut fastrand::Rng, nodes: u64) -> Vec<GroupInfo> {
 #[test]
 fn a_group_grows_with_the_cluster() {
     let mut groups = [group(1, &[1], 1), group(2, &[1], 1)];
-    spread_replicas(&mut groups, &[1, 2].map(NodeId), (&Policy::default(), &BTreeMap::new()));
+    spread_replicas(&mut groups, &[1, 2].map(NodeId), &Policy::default(), &BTreeMap::new());
     assert_eq!(groups, [group(1, &[1, 2], 1), group(2, &[1, 2], 1)]);
-    spread_replicas(&mut groups, &[1, 2, 3, 4].map(NodeId), (&Policy::default(), &BTreeMap::new()));
+    spread_replicas(&mut groups, &[1, 2, 3, 4].map(NodeId), &Policy::default(), &BTreeMap::new());
     assert!(groups.iter().all(|group| group.members.len() == 3), "{groups:?}");
 }
 
@@ -93,7 +93,7 @@ fn replicas_are_even_and_no_more_move_than_must() {
         let gone = round % 3;
         let nodes: Vec<NodeId> = (1..=6).filter(|&node| node != gone).map(NodeId).collect();
         let mut after = before.clone();
-        spread_replicas(&mut after, &nodes, (&Policy::default(), &BTreeMap::new()));
+        spread_replicas(&mut after, &nodes, &Policy::default(), &BTreeMap::new());
         assert!(spread(nodes.iter().map(|node| replicas(&after, node.0))) <= 1);
         let mut moved = 0;
         for (before, after) in before.iter().zip(&after) {
@@ -124,7 +124,7 @@ fn fewest_moves(counts: &[usize], total: usize) -> usize {
 #[test]
 fn a_group_has_no_more_replicas_than_there_are_nodes() {
     let mut groups = [group(1, &[1, 2, 3], 3), group(2, &[1, 2, 3], 1)];
-    spread_replicas(&mut groups, &[1, 2].map(NodeId), (&Policy::default(), &BTreeMap::new()));
+    spread_replicas(&mut groups, &[1, 2].map(NodeId), &Policy::default(), &BTreeMap::new());
     spread_leaders(&mut groups, &Policy::default());
     assert_eq!(groups, [group(1, &[1, 2], 2), group(2, &[1, 2], 1)]);
 }
@@ -218,7 +218,8 @@ fn no_way_of_spreading_replicas_moves_less() {
             spread_replicas(
                 &mut after,
                 &nodes.iter().copied().map(NodeId).collect::<Vec<_>>(),
-                (&Policy { replicas: 2, ..Policy::default() }, &BTreeMap::new()),
+                &Policy { replicas: 2, ..Policy::default() },
+                &BTreeMap::new(),
             );
             assert!(spread(nodes.iter().map(|&node| replicas(&after, node))) <= 1, "{after:?}");
             let added = after.iter().zip(&before).map(|(after, before)| {

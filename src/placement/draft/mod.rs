@@ -364,7 +364,7 @@ impl Draft {
     fn place_replicas(&mut self) {
         let hosts = self.hosts();
         let slots = if self.policy.balances { self.map.slot_counts() } else { BTreeMap::new() };
-        spread_replicas(&mut self.map.groups, &hosts, (&self.policy, &slots));
+        spread_replicas(&mut self.map.groups, &hosts, &self.policy, &slots);
         self.place_leaders();
     }
 

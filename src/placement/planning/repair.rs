@@ -81,11 +81,11 @@ impl<'a> Rebuilding<'a> {
                     STRANDED
                 } else if !situation.has_majority(group) {
                     "it has no majority; start its members, or see `sunstar recover-quorum`"
-                } else if let Some(to) = all.batch.taker((group.id, &members), from, &takers) {
+                } else if let Some(to) = all.batch.taker(group.id, &members, from, &takers) {
                     all.has_any = true;
                     // Its leader's report says that it can change its members, and how large it is.
                     if situation.usage.contains_key(&group.id) {
-                        all.batch.replace((group.id, &mut members), from, to);
+                        all.batch.replace(group.id, &mut members, from, to);
                         continue;
                     }
                     LEADERLESS
@@ -254,8 +254,8 @@ pub(super) fn complete(situation: &Situation<'_>, waits: &mut Vec<String>) -> Op
     };
     for group in situation.groups().filter(is_short) {
         let mut members = group.members.clone();
-        match batch.taker((group.id, &members), NOBODY, &takers) {
-            Some(to) => _ = batch.replace((group.id, &mut members), NOBODY, to),
+        match batch.taker(group.id, &members, NOBODY, &takers) {
+            Some(to) => _ = batch.replace(group.id, &mut members, NOBODY, to),
             None => homeless.push(group.id),
         }
     }

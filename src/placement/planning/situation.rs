@@ -239,7 +239,8 @@ impl<'a> Batch<'a> {
     /// The least full of the `takers` that have room and share their zone with the fewest other members.
     pub(super) fn taker(
         &self,
-        (group, members): (GroupId, &[NodeId]),
+        group: GroupId,
+        members: &[NodeId],
         from: NodeId,
         takers: &[NodeId],
     ) -> Option<NodeId> {
@@ -256,7 +257,8 @@ impl<'a> Batch<'a> {
     /// Has `to` take the place of `from`, which need be none of `members`, unless it is busy. Returns whether it does.
     pub(super) fn replace(
         &mut self,
-        (group, members): (GroupId, &mut Vec<NodeId>),
+        group: GroupId,
+        members: &mut Vec<NodeId>,
         from: NodeId,
         to: NodeId,
     ) -> bool {

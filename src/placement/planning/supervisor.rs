@@ -133,14 +133,14 @@ impl Supervisor {
     }
 
     /// The command to log now, if any.
-    pub fn review(&mut self, (now, wall): (Time, WallTime), seat: Seat<'_>) -> Option<Command> {
+    pub fn review(&mut self, now: Time, wall: WallTime, seat: Seat<'_>) -> Option<Command> {
         (self.review_at, self.has_news) = (now + REVIEW_INTERVAL, false);
         let map = seat.master.latest();
         self.heard.retain(|node, _| map.node(*node).is_some());
         self.declared.retain(|node, _| map.node(*node).is_some() && !self.heard.contains_key(node));
         self.note_returns(now, down_in(&self.health(now, seat)).collect());
         let facts = self.own_facts(now, seat);
-        let situation = self.situation((now, wall), seat, &facts);
+        let situation = self.situation(now, wall, seat, &facts);
         let (plan, outlook) = Self::outlook_of(&situation);
         // A new leader has not heard yet who is taking a backup.
         let chores = if self.has_watched(now) { chores::next(&situation) } else { BTreeMap::new() };
@@ -281,8 +281,8 @@ impl Supervisor {
     }
 
     /// The outlook as of now, for an operator.
-    pub fn look(&self, time: (Time, WallTime), seat: Seat<'_>) -> Outlook {
-        Self::outlook_of(&self.situation(time, seat, &self.own_facts(time.0, seat))).1
+    pub fn look(&self, now: Time, wall: WallTime, seat: Seat<'_>) -> Outlook {
+        Self::outlook_of(&self.situation(now, wall, seat, &self.own_facts(now, seat))).1
     }
 
     fn outlook_of(situation: &Situation<'_>) -> (Plan, Outlook) {
@@ -393,7 +393,8 @@ impl Supervisor {
 
     fn situation<'a>(
         &'a self,
-        (now, wall): (Time, WallTime),
+        now: Time,
+        wall: WallTime,
         seat: Seat<'a>,
         facts: &'a Facts,
     ) -> Situation<'a> {

@@ -177,7 +177,7 @@ impl World {
             }
             let settled = &map.all_groups().map(|it| it.id).collect();
             let seat = Seat { master: &self.master, version: self.version, own, settled };
-            let command = self.supervisor.review((now, WallTime(now.0)), seat);
+            let command = self.supervisor.review(now, WallTime(now.0), seat);
             command.inspect(|command| self.take(command));
             let chores =
                 up.into_iter().take(9).map(|node| (node, self.supervisor.answer(node, own).chores));

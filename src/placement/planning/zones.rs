@@ -27,10 +27,10 @@ pub(super) fn spread(situation: &Situation<'_>, waits: &mut Vec<String>) -> Opti
             };
             let from = members.iter().copied().max_by_key(cost).filter(|&it| crowd(it) > 0);
             let step = from.and_then(|from| {
-                let to = batch.taker((group.id, &members), from, &takers)?;
+                let to = batch.taker(group.id, &members, from, &takers)?;
                 (policy.crowd(&members, to, from) < crowd(from)).then_some((from, to))
             });
-            if !step.is_some_and(|(from, to)| batch.replace((group.id, &mut members), from, to)) {
+            if !step.is_some_and(|(from, to)| batch.replace(group.id, &mut members, from, to)) {
                 break;
             }
         }

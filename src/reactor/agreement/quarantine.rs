@@ -113,7 +113,8 @@ impl Replica {
         &mut self,
         core: &mut Core,
         now: Time,
-        (from, term): (NodeId, Term),
+        from: NodeId,
+        term: Term,
         message: StateMessage,
     ) {
         let from_leader = term == self.raft.term() && self.raft.leader() == Some(from);

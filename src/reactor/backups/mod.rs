@@ -81,7 +81,8 @@ impl Backups {
     pub(crate) fn measure<'a>(
         &mut self,
         now: Time,
-        (state, pages): (&impl Fn(GroupId) -> Option<&'a Machine>, &Range<usize>),
+        state: &impl Fn(GroupId) -> Option<&'a Machine>,
+        pages: &Range<usize>,
         costs: &mut Vec<Cost>,
     ) {
         for (&(group, backup), session) in &mut self.sessions {

@@ -27,7 +27,7 @@ impl Replica {
             let frames =
                 trusted_frames(&proposal.payload).filter(|it| it.kind != FrameKind::Allowance);
             for (&waiting, frame) in proposal.waiting.iter().zip(frames) {
-                self.refuse_and_send_on(core, (waiting, &frame), Outcome::DiskFull);
+                self.refuse_and_send_on(core, waiting, &frame, Outcome::DiskFull);
             }
         }
     }
@@ -37,7 +37,8 @@ impl Replica {
     pub(super) fn lacks_room_elsewhere(
         &self,
         core: &Core,
-        (frame, lane): (&Frame<'_>, Option<GroupId>),
+        frame: &Frame<'_>,
+        lane: Option<GroupId>,
         now: Time,
     ) -> bool {
         if core.persistence.is_full() {
@@ -52,7 +53,8 @@ impl Replica {
     pub(super) fn refuse_and_send_on(
         &self,
         core: &mut Core,
-        (waiting, frame): (Waiting, &Frame<'_>),
+        waiting: Waiting,
+        frame: &Frame<'_>,
         outcome: Outcome,
     ) {
         let (elsewhere, context) = (self.elsewhere(frame, &core.map), self.context(core));
@@ -77,7 +79,7 @@ impl Replica {
             _ => return Vec::new(),
         };
         let away = wanted.without(self.machine.served_slots());
-        let named = away.map(|slot| (slot, self.slots.whom_to_ask((self.group, slot), map)));
+        let named = away.map(|slot| (slot, self.slots.whom_to_ask(self.group, slot, map)));
         runs_of(named.filter(|&(_, group)| group != NOBODY))
     }
 }

@@ -59,7 +59,8 @@ pub(crate) fn client_frame(
 pub(crate) fn forwarded_frame(
     host: &mut Host,
     now: Time,
-    (core, connection): (CoreId, ConnectionId),
+    core: CoreId,
+    connection: ConnectionId,
     bytes: AlignedBuf,
 ) {
     let frame = frame::scan_trusted(&bytes).expect("it was a frame when it left");
@@ -149,13 +150,13 @@ fn admit_write(
     } else if replica.is_stalled() {
         replica.refuse_all(&mut host.core, &[waiting], Outcome::MemoryFull);
     } else if too_much {
-        replica.refuse_and_send_on(&mut host.core, (waiting, frame), Outcome::MemoryFull);
-    } else if replica.lacks_room_elsewhere(&host.core, (frame, lane), now) {
-        replica.refuse_and_send_on(&mut host.core, (waiting, frame), Outcome::DiskFull);
+        replica.refuse_and_send_on(&mut host.core, waiting, frame, Outcome::MemoryFull);
+    } else if replica.lacks_room_elsewhere(&host.core, frame, lane, now) {
+        replica.refuse_and_send_on(&mut host.core, waiting, frame, Outcome::DiskFull);
     } else if crowded || replica.requests.queue.is_full(length) || is_early(replica, frame) {
         replica.refuse_all(&mut host.core, &[waiting], Outcome::Overloaded);
     } else {
-        host.core.beat.note((now, host.core.config.wall(now)), waiting.origin, length);
+        host.core.beat.note(now, host.core.config.wall(now), waiting.origin, length);
         return Some(i);
     }
     None
@@ -209,7 +210,7 @@ fn route_read(host: &mut Host, now: Time, waiting: Waiting, group: GroupId, fram
     }
     replica.requests.reads.push(waiting, frame.bytes);
     if host.core.config.lease.is_none() {
-        host.core.beat.note((now, host.core.config.wall(now)), waiting.origin, frame.bytes.len());
+        host.core.beat.note(now, host.core.config.wall(now), waiting.origin, frame.bytes.len());
     }
     host.count(i);
 }

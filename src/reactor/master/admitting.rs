@@ -59,7 +59,8 @@ impl Placement {
             let command = self.command_for(host, i, &operation)?;
             return self.propose_request(
                 host,
-                (now, i),
+                now,
+                i,
                 Request { asker, operation },
                 command,
                 author.as_deref(),
@@ -106,7 +107,8 @@ impl Placement {
             match self.decide(host, now, i, &mut first)? {
                 Turn::Admitted(command) => self.propose_request(
                     host,
-                    (now, i),
+                    now,
+                    i,
                     first.request,
                     command,
                     first.author.as_deref(),
@@ -191,7 +193,8 @@ impl Placement {
     fn propose_request(
         &mut self,
         host: &mut Host,
-        (now, i): (Time, usize),
+        now: Time,
+        i: usize,
         request: Request,
         command: Option<Command>,
         author: Option<&str>,

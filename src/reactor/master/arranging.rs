@@ -58,7 +58,8 @@ impl Placement {
         host: &mut Host,
         now: Time,
         i: usize,
-        (node, load): (NodeId, NodeLoad),
+        node: NodeId,
+        load: NodeLoad,
     ) -> Option<Forecast> {
         let master = host.replicas[i].shard_master.master.as_ref()?;
         let is_settled = self.leader.is_followed(master.latest());

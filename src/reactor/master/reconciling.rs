@@ -195,7 +195,7 @@ impl Placement {
         }
         if is_complete {
             let skipped = if nodes.is_empty() { 0 } else { EPOCHS_SKIPPED };
-            propose_outcome(host, now, (i, master), reconciler, (&map, skipped), abandoned);
+            propose_outcome(host, now, i, master, reconciler, (&map, skipped), abandoned);
         }
         if now >= reconciler.ask_at {
             reconciler.ask_at = now + ASKS.after(reconciler.asked);
@@ -258,7 +258,8 @@ fn newest_of<'a>(core: &'a Core, master: &'a Master) -> &'a ShardMap {
 fn propose_outcome(
     host: &mut Host,
     now: Time,
-    (i, master): (usize, &Master),
+    i: usize,
+    master: &Master,
     reconciler: &mut Reconciler,
     (newest, skipped): (&ShardMap, u64),
     abandoned: Vec<GroupId>,
@@ -266,8 +267,8 @@ fn propose_outcome(
     let epoch =
         reconciler.inventories.values().map(|it| it.epoch).fold(newest.epoch, u64::max) + skipped;
     let mut next = master.clone();
-    let target = (newest.clone(), epoch + 1);
-    if next.reconcile(target, &abandoned, Losses::default(), WallTime(0)).is_err() {
+    let losses = Losses::default();
+    if next.reconcile(newest.clone(), epoch + 1, &abandoned, losses, WallTime(0)).is_err() {
         return;
     }
     let inventories = reconciler.inventories.iter().map(|(&group, it)| (group, &it.inventory));
@@ -298,7 +299,7 @@ fn tell_group(
 ) {
     let mut frame = Vec::new();
     message.encode(&mut frame);
-    movement.send_to_leader(host, now, (META, group), by, AlignedBuf::copy_of(&frame));
+    movement.send_to_leader(host, now, META, group, by, AlignedBuf::copy_of(&frame));
 }
 
 fn report_unheard(groups: &[GroupId]) {

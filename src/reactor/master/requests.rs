@@ -62,12 +62,12 @@ impl Placement {
                 );
             }
             (Some(i), _, MasterRequest::Report { node, load }) => {
-                let forecast = self.load_reported(host, now, i, (node, load)).map(Box::new);
+                let forecast = self.load_reported(host, now, i, node, load).map(Box::new);
                 let view = PlacementView { forecast, ..PlacementView::default() };
                 return administration.answer_placement(&mut host.core, asker, Ok(view));
             }
             (Some(i), _, MasterRequest::State { node, state }) => {
-                let outlook = self.state_reported(host, now, i, (node, *state)).map(Box::new);
+                let outlook = self.state_reported(host, now, i, node, *state).map(Box::new);
                 let view = PlacementView { outlook, ..PlacementView::default() };
                 return administration.answer_placement(&mut host.core, asker, Ok(view));
             }
@@ -106,7 +106,7 @@ impl Placement {
                 let mut frame = Vec::new();
                 Message::Transition { epoch, gained, lost }.encode(&mut frame);
                 let by = origin.map_or(By::Usual, |origin| By::Node(origin.node));
-                movement.send_to_leader(host, now, (META, group), by, AlignedBuf::copy_of(&frame));
+                movement.send_to_leader(host, now, META, group, by, AlignedBuf::copy_of(&frame));
             }
             Message::Progress { group, epoch, members_epoch, arriving, leaving }
                 if self.leader.leads.is_some() =>
@@ -187,7 +187,7 @@ impl Placement {
         if self.leader.observe(leads) {
             say_progress_again(host, movement);
         }
-        self.settle_requests(host, administration, (now, i), &decisions);
+        self.settle_requests(host, administration, now, i, &decisions);
         self.note_reconciliation(host, now, i, &decisions);
         users.note(host, administration, now, i, &decisions);
         let replica = &host.replicas[i];
@@ -206,20 +206,21 @@ impl Placement {
         &mut self,
         host: &mut Host,
         administration: &mut Administration,
-        (now, i): (Time, usize),
+        now: Time,
+        i: usize,
         decisions: &[Decision],
     ) {
         let applied = host.replicas[i].applied_index();
         while let Some(awaited) = self.leader.proposed.take_upto(applied) {
             let Awaited { term, index, by: Request { asker, operation } } = awaited;
-            let time = (now, host.replicas[i].log_time(&host.core, now));
+            let wall = host.replicas[i].log_time(&host.core, now);
             let found = decisions.iter().find(|it| (it.term, it.index) == (term, index));
             let answer = match (
                 found.map(|decisions| &decisions.result),
                 &host.replicas[i].shard_master.master,
             ) {
                 (Some(Ok(_)), Some(master)) => {
-                    self.leader.view(master, &operation, || self.leader.outlook(host, time, i))
+                    self.leader.view(master, &operation, || self.leader.outlook(host, now, wall, i))
                 }
                 (Some(Err(refused)), _) => Err(refused_by_master(refused)),
                 _ => {

@@ -23,7 +23,8 @@ impl Placement {
         host: &mut Host,
         now: Time,
         i: usize,
-        (node, state): (NodeId, NodeState),
+        node: NodeId,
+        state: NodeState,
     ) -> Option<Outlook> {
         let replica = &host.replicas[i];
         let is_ready =
@@ -46,12 +47,11 @@ impl Placement {
             self.leader.supervisor = Supervisor::default();
             return;
         };
-        let (time, replica) =
-            ((now, host.replicas[i].log_time(&host.core, now)), &host.replicas[i]);
+        let (wall, replica) = (host.replicas[i].log_time(&host.core, now), &host.replicas[i]);
         let master = replica.shard_master.master.as_deref().expect("checked above");
         let settled = &self.leader.settled(master.latest());
         let seat = seat_of(host, i, master, settled);
-        let Some(mut command) = self.leader.supervisor.review(time, seat) else { return };
+        let Some(mut command) = self.leader.supervisor.review(now, wall, seat) else { return };
         command.name_founders(&incarnations(master.latest(), &host.core.config, &host.core.peers));
         if maybe_propose(host, now, i, &command)
             && let Command::Take(Step { why, .. }) = command.plain()
@@ -63,12 +63,18 @@ impl Placement {
 
 impl Leader {
     /// The supervisor's present view of the cluster and its next step, for an operator.
-    pub(super) fn outlook(&self, host: &Host, time: (Time, WallTime), i: usize) -> Option<Outlook> {
+    pub(super) fn outlook(
+        &self,
+        host: &Host,
+        now: Time,
+        wall: WallTime,
+        i: usize,
+    ) -> Option<Outlook> {
         let replica = &host.replicas[i];
         let has_policy = replica.machine.rules().has_policy();
         let master = replica.shard_master.master.as_deref().filter(|_| has_policy)?;
         let settled = &self.settled(master.latest());
-        Some(self.supervisor.look(time, seat_of(host, i, master, settled)))
+        Some(self.supervisor.look(now, wall, seat_of(host, i, master, settled)))
     }
 }
 

@@ -251,9 +251,9 @@ impl Reviews {
             }
             self.look_at_members_at(now + LOOK_EVERY);
             match members_view(host, i).next_step(info) {
-                Some(Step::TakeIn(node, incarnation)) => take_in(host, now, i, (node, incarnation)),
+                Some(Step::TakeIn(node, incarnation)) => take_in(host, now, i, node, incarnation),
                 Some(Step::Change { voters, learners }) => {
-                    bring_members(host, now, i, (&voters, &learners));
+                    bring_members(host, now, i, &voters, &learners);
                 }
                 Some(Step::Settle { epoch }) => host.order(i, &Order::MembersSettled { epoch }),
                 Some(Step::TellMaster(command)) => {
@@ -269,7 +269,7 @@ impl Reviews {
     }
 }
 
-fn take_in(host: &mut Host, now: Time, i: usize, (node, incarnation): (NodeId, Incarnation)) {
+fn take_in(host: &mut Host, now: Time, i: usize, node: NodeId, incarnation: Incarnation) {
     let group = host.replicas[i].group;
     match replace_member(host, now, i, node, incarnation) {
         Ok(()) => tracing::info!(%group, %node, %incarnation, "a member is taken in with its disk"),
@@ -277,7 +277,7 @@ fn take_in(host: &mut Host, now: Time, i: usize, (node, incarnation): (NodeId, I
     }
 }
 
-fn bring_members(host: &mut Host, now: Time, i: usize, (voters, learners): (&[NodeId], &[NodeId])) {
+fn bring_members(host: &mut Host, now: Time, i: usize, voters: &[NodeId], learners: &[NodeId]) {
     let group = host.replicas[i].group;
     let mut target = with_voters(host.replicas[i].raft.configuration(), voters);
     target.learners = learners.iter().copied().filter(|it| !voters.contains(it)).collect();

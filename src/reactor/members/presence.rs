@@ -167,7 +167,7 @@ pub(crate) fn snapshots_removed(host: &mut Host, group: GroupId) {
 fn add_vacant(host: &mut Host, now: Time, group: GroupId) -> usize {
     let salt = host.core.next_number();
     let hard_state = HardState::default();
-    let mut replica = recovery::vacant(now, &host.core.config, group, (hard_state, None), salt);
+    let mut replica = recovery::vacant(now, &host.core.config, group, hard_state, None, salt);
     replica.follow(&host.core.map);
     host.add(replica)
 }
@@ -177,13 +177,13 @@ fn retire(host: &mut Host, now: Time, i: usize) {
     let salt = host.core.next_number();
     let replica = &mut host.replicas[i];
     let (group, hard_state) = (replica.group, replica.raft.hard_state());
-    let votes = (hard_state, losses::after_leaving(replica.raft.doubt()));
+    let doubt = losses::after_leaving(replica.raft.doubt());
     assert!(replica.output.hard_state.is_none(), "{group}: term and vote are in the log");
     replica.abandon_suspended(&mut host.core);
     replica.refuse_all_requests(&mut host.core);
     replica.give_up_receiving(&mut host.core);
     host.core.persistence.stage_retirement(group);
-    let mut vacant = recovery::vacant(now, &host.core.config, group, votes, salt);
+    let mut vacant = recovery::vacant(now, &host.core.config, group, hard_state, doubt, salt);
     vacant.follow(&host.core.map);
     let replaced = std::mem::replace(replica, vacant);
     // The replica keeps its places on the turn's list and in the timer table.

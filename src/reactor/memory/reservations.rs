@@ -60,7 +60,8 @@ impl Replica {
         &mut self,
         core: &mut Core,
         now: Time,
-        (node, term): (NodeId, Term),
+        node: NodeId,
+        term: Term,
         ask: RoomAsk,
     ) {
         let Reservations { by_node: reservations, fading, .. } = &mut self.room.reservations;
@@ -112,7 +113,7 @@ impl Replica {
         let mut offers = Vec::new();
         for at in 0..self.room.reservations.by_node.len() {
             if self.room.reservations.by_node[at].is_open() {
-                offers.extend(self.answer_request(core, now, (at, is_first), lack));
+                offers.extend(self.answer_request(core, now, at, is_first, lack));
             }
         }
         let waits = self.room.reservations.by_node.iter().any(Reservation::is_open);
@@ -127,7 +128,8 @@ impl Replica {
         &mut self,
         core: &mut Core,
         now: Time,
-        (at, is_first): (usize, bool),
+        at: usize,
+        is_first: bool,
         lack: &mut Lack,
     ) -> Option<(NodeId, RoomOffer)> {
         self.count(core);

@@ -17,12 +17,13 @@ pub(crate) fn room_message(
     host: &mut Host,
     now: Time,
     i: usize,
-    from: (NodeId, Term),
+    from: NodeId,
+    term: Term,
     message: RoomMessage<'_>,
 ) {
     host.touch(i);
     if !host.replicas[i].lanes.is_stateless() {
-        host.replicas[i].hear_of_room(&mut host.core, now, from, message);
+        host.replicas[i].hear_of_room(&mut host.core, now, from, term, message);
     }
 }
 
@@ -145,7 +146,7 @@ impl Replica {
     ) {
         let term = self.raft.term();
         if to == core.config.node {
-            self.hear_of_room(core, now, (to, term), said);
+            self.hear_of_room(core, now, to, term, said);
         } else {
             core.peers.send_body(to, self.group, term, &PeerBody::Room(said));
         }
@@ -155,16 +156,17 @@ impl Replica {
         &mut self,
         core: &mut Core,
         now: Time,
-        from: (NodeId, Term),
+        from: NodeId,
+        term: Term,
         said: RoomMessage<'_>,
     ) {
         match said {
-            RoomMessage::Ask(ask) => self.take_ask(core, now, from, ask),
-            RoomMessage::Offer(offer) => self.take_offer(core, now, from.0, offer),
+            RoomMessage::Ask(ask) => self.take_ask(core, now, from, term, ask),
+            RoomMessage::Offer(offer) => self.take_offer(core, now, from, offer),
             RoomMessage::Reclaim => self.give_room_back(core, now),
-            RoomMessage::Stalled { bytes } => self.help_stalled(core, now, from.0, bytes),
+            RoomMessage::Stalled { bytes } => self.help_stalled(core, now, from, bytes),
             RoomMessage::Shrink { bytes } => self.shrink_to(core, now, bytes),
-            RoomMessage::Survey { number } => self.answer_survey(core, now, from.0, number),
+            RoomMessage::Survey { number } => self.answer_survey(core, now, from, number),
             RoomMessage::Report { number, data, unsure, evictable, spared, ranks } => {
                 let (group, ranks) = (self.group, read_ranks(ranks));
                 core.take_report(

@@ -170,7 +170,7 @@ fn hand_on(host: &mut Host, now: Time, i: usize) {
     let entries = entries.take_while(fits).map(|entry| Handed::new(entry, Vec::new()));
     let mut entries: Vec<Handed<Bytes>> = entries.collect();
     for entry in &mut entries {
-        entry.waiting = replica.settle(&mut host.core, (entry.term, entry.index));
+        entry.waiting = replica.settle(&mut host.core, entry.term, entry.index);
     }
     let next = next.plus(entries.len() as u64);
     replica.lanes.outlet.as_mut().expect("a lane has one").wants = Wants::Entries { asked, next };

@@ -170,7 +170,7 @@ fn merge_group(host: &mut Host, now: Time, base: usize, inlets: &mut Inlets) -> 
     let replica = &mut host.replicas[base];
     replica.machine.begin_slice();
     replica.answer_reads_first(&mut host.core, |it, core| _ = answer(it, core, &merging));
-    let has_more = apply_merged(host, base, &mut merging, inlets, (now, wall));
+    let has_more = apply_merged(host, base, &mut merging, inlets, now, wall);
     if answer(&mut host.replicas[base], &mut host.core, &merging) || has_more {
         host.merges.due.insert(group);
     }
@@ -204,7 +204,8 @@ fn apply_merged(
     base: usize,
     merging: &mut Merging,
     inlets: &mut Inlets,
-    (now, wall): (Time, WallTime),
+    now: Time,
+    wall: WallTime,
 ) -> bool {
     let replica = &mut host.replicas[base];
     let mut left = TURN_BYTES;
@@ -218,7 +219,7 @@ fn apply_merged(
         left = left.saturating_sub(merged.entry.cost());
         let waiting = match inlets.get_mut(&merged.lane) {
             Some(inlet) => inlet.settle(index),
-            None => replica.settle(&mut host.core, (term, index)),
+            None => replica.settle(&mut host.core, term, index),
         };
         replica.apply_merged(&mut host.core, merged, waiting);
     }

@@ -53,7 +53,8 @@ impl Replica {
     /// effects.
     pub(super) fn move_on(
         &mut self,
-        (map, resources): (&ShardMap, Resources),
+        map: &ShardMap,
+        resources: Resources,
         now: Time,
     ) -> MoveEffects {
         let is_halted = self.is_halted(resources.in_force);

@@ -34,7 +34,8 @@ impl Movement {
         host: &mut Host,
         now: Time,
         group: GroupId,
-        (origin, sent): (Origin, u8),
+        origin: Origin,
+        sent: u8,
         frame: &[u8],
     ) {
         if sent == 0 {
@@ -59,7 +60,7 @@ impl Movement {
         } else {
             Vec::new()
         };
-        send(&mut host.core.peers, &to, group, (origin.sender, sent + 1), frame);
+        send(&mut host.core.peers, &to, group, origin.sender, sent + 1, frame);
     }
 
     /// Sends a message from the leader of `sender` to the leader of `group`, as far as that is
@@ -68,7 +69,8 @@ impl Movement {
         &mut self,
         host: &mut Host,
         now: Time,
-        (sender, group): (GroupId, GroupId),
+        sender: GroupId,
+        group: GroupId,
         by: By,
         frame: AlignedBuf,
     ) {
@@ -94,7 +96,7 @@ impl Movement {
                 all
             }
         };
-        send(&mut host.core.peers, &to, group, (sender, 1), &frame);
+        send(&mut host.core.peers, &to, group, sender, 1, &frame);
     }
 
     /// The nodes that are asked to relay a message to a group's leader: its members, most of which
@@ -125,13 +127,7 @@ fn leader_known(host: &Host, group: GroupId) -> Option<NodeId> {
     here.or_else(|| host.core.known_leader(group))
 }
 
-fn send(
-    peers: &mut Peers,
-    to: &[NodeId],
-    group: GroupId,
-    (sender, sent): (GroupId, u8),
-    body: &[u8],
-) {
+fn send(peers: &mut Peers, to: &[NodeId], group: GroupId, sender: GroupId, sent: u8, body: &[u8]) {
     for &node in to {
         peers.send_body(node, group, Term(0), &PeerBody::Movement { body, sender, sent });
     }

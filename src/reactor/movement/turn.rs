@@ -102,7 +102,7 @@ impl Movement {
             }
             let resources = self.resources(host, now, i);
             let map = host.core.map_for_slots().clone();
-            let effects = host.replicas[i].move_on((&map, resources), now);
+            let effects = host.replicas[i].move_on(&map, resources, now);
             self.carry_out(host, now, i, None, effects);
         }
     }
@@ -173,7 +173,8 @@ impl Movement {
         now: Time,
         i: usize,
         origin: Option<Origin>,
-        (message, length): (Message<'_>, usize),
+        message: Message<'_>,
+        length: usize,
     ) -> usize {
         let crowded = host.is_crowded(length);
         // A piece may be of a newer version, which this node heard of in the same batch. The group
@@ -252,7 +253,7 @@ impl Movement {
                 None if again => By::Any,
                 None => By::Usual,
             };
-            self.send_to_leader(host, now, (sender, to), by, frame);
+            self.send_to_leader(host, now, sender, to, by, frame);
         }
         for group in inquiries {
             host.core.inquire(group);
@@ -280,7 +281,7 @@ impl Movement {
     ) {
         let (command, mut frame) = (encode_command(command), Vec::new());
         Message::DoneByHand { command: &command }.encode(&mut frame);
-        self.send_to_leader(host, now, (group, META), By::Usual, AlignedBuf::copy_of(&frame));
+        self.send_to_leader(host, now, group, META, By::Usual, AlignedBuf::copy_of(&frame));
     }
 }
 

@@ -95,7 +95,8 @@ impl Peers {
         &mut self,
         now: Time,
         node: NodeId,
-        (incarnation, smp): (Incarnation, u16),
+        incarnation: Incarnation,
+        smp: u16,
     ) -> bool {
         let same = |peer: &Peer| peer.incarnation == incarnation && peer.smp == smp;
         if self.up.get(&node).is_some_and(same) {
@@ -312,7 +313,7 @@ mod tests {
         let first = raft::Configuration::new([NodeId(1), node]);
         let named = raft::Configuration { incarnations: vec![(node, disk)], ..first.clone() };
         peers.identified(node, disk, true);
-        peers.up(Time(0), node, (disk, 1));
+        peers.up(Time(0), node, disk, 1);
         assert!(peers.counts(&first, node) && peers.counts(&named, node));
         peers.down(node);
         assert!(peers.counts(&first, node) && !peers.counts(&named, node));

@@ -58,7 +58,8 @@ impl Peers {
     /// its broadcasts.
     pub(crate) fn review_strangers<'a>(
         &mut self,
-        (own, map): (NodeId, &ShardMap),
+        own: NodeId,
+        map: &ShardMap,
         hubs: &[NodeId],
         replicas: impl Iterator<Item = (GroupId, &'a Raft)> + Clone,
         effects: &mut Effects,

@@ -172,9 +172,9 @@ impl Broker {
                 released.append(&mut stream.stall(now));
             }
             let sent = match remote {
-                None => stream.launch(now, (self.numbered, LOCAL_FLIGHT), self.setting),
+                None => stream.launch(now, self.numbered, LOCAL_FLIGHT, self.setting),
                 Some(Contact::Up) => stream
-                    .launch(now, (self.numbered, REMOTE_FLIGHT), self.setting)
+                    .launch(now, self.numbered, REMOTE_FLIGHT, self.setting)
                     .or_else(|| stream.resend(now)),
                 Some(Contact::Down) => None,
                 Some(Contact::Removed) => return false,

@@ -105,7 +105,8 @@ impl Stream {
     pub(super) fn launch(
         &mut self,
         now: Time,
-        (number, size): (u64, usize),
+        number: u64,
+        size: usize,
         setting: Notifications,
     ) -> Option<(u64, Batch)> {
         if self.flight.is_some() || self.is_done() {

@@ -113,7 +113,7 @@ pub(crate) fn recover(
         }
         let reset = snapshot.as_ref().and_then(|loaded| missed_reset(&loaded.meta, &log));
         let doubt = losses.doubt();
-        let mut replica = replica(now, &config, info, (snapshot, reset.is_some()), (log, doubt))?;
+        let mut replica = replica(now, &config, info, snapshot, reset.is_some(), log, doubt)?;
         replica.catching_up = CatchingUp::at_start(&replica.raft);
         found.extend(losses.record(replica.raft.last_index()).map(|record| (info.id, record)));
         replicas.push(replica);
@@ -243,8 +243,8 @@ pub(crate) fn founded(
     let is_new = info.incarnation_of(config.node) == Some(config.incarnation);
     let blank = is_founded_with_others(config, info) && !is_new;
     let losses = if blank { Losses::of_a_blank_disk() } else { Losses::default() };
-    let found = (RecoveredGroup::default(), losses.doubt());
-    let replica = replica(now, config, info, (None, false), found);
+    let replica =
+        replica(now, config, info, None, false, RecoveredGroup::default(), losses.doubt());
     let mut replica = replica.expect("nothing is missing from an empty log");
     if is_new {
         // From then on the log shows that this disk is blank no more.
@@ -256,8 +256,8 @@ pub(crate) fn founded(
 
 /// The vacant replica of a group that has left this node, with its term and vote.
 fn left(now: Time, config: &ReactorConfig, group: GroupId, log: &RecoveredGroup) -> Replica {
-    let votes = (hard_state_of(log), Losses::of(log, false).doubt());
-    vacant(now, config, group, votes, 0)
+    let (hard_state, doubt) = (hard_state_of(log), Losses::of(log, false).doubt());
+    vacant(now, config, group, hard_state, doubt, 0)
 }
 
 /// The placeholder for a replica that is not here. `salt` must differ for each life of the replica
@@ -266,7 +266,8 @@ pub(crate) fn vacant(
     now: Time,
     config: &ReactorConfig,
     group: GroupId,
-    (hard_state, doubt): (HardState, Option<Doubt>),
+    hard_state: HardState,
+    doubt: Option<Doubt>,
     salt: u64,
 ) -> Replica {
     let mut raft_config = raft_config(config, group, None);
@@ -302,8 +303,10 @@ fn replica(
     now: Time,
     config: &ReactorConfig,
     info: &GroupInfo,
-    (snapshot, begins_anew): (Option<Loaded>, bool),
-    (mut log, doubt): (RecoveredGroup, Option<Doubt>),
+    snapshot: Option<Loaded>,
+    begins_anew: bool,
+    mut log: RecoveredGroup,
+    doubt: Option<Doubt>,
 ) -> Result<Replica, RecoverError> {
     let (meta, machine, cut) = match snapshot {
         Some(Loaded { meta, machine, cut, .. }) => (meta, machine, cut),

@@ -43,7 +43,7 @@ impl Replica {
     fn apply_entry(&mut self, core: &mut Core, now: Time, entry: &raft::Entry) -> bool {
         let applied = self.applied_index();
         assert_eq!(entry.index, applied.next(), "{}: entries apply in order", self.group);
-        let waiting = self.settle(core, (entry.term, entry.index));
+        let waiting = self.settle(core, entry.term, entry.index);
         self.publisher.prepare(&mut self.machine, &core.broker, Some(entry.term));
         match entry.kind {
             EntryKind::Command => {
@@ -82,7 +82,8 @@ impl Replica {
     /// it.
     pub(crate) fn install(
         &mut self,
-        (machine, cut): (Machine, Option<Cut>),
+        machine: Machine,
+        cut: Option<Cut>,
         snapshot_index: Index,
         core: &mut Core,
     ) {

@@ -24,7 +24,7 @@ impl Replica {
 
     /// Takes out the requests that await the entry at this term and index. Requests whose own entry
     /// it has replaced are answered `Superseded`.
-    pub(crate) fn settle(&mut self, core: &mut Core, (term, index): (Term, Index)) -> Vec<Waiting> {
+    pub(crate) fn settle(&mut self, core: &mut Core, term: Term, index: Index) -> Vec<Waiting> {
         let mut waiting = Vec::new();
         while let Some(awaited) = self.requests.proposed.take_upto(index) {
             let same_term = awaited.term == term || is_planted(PlantedBug::SettledByIndex);
@@ -129,8 +129,9 @@ impl Replica {
             self.machine.share_read_room(core.long_calls.owners_on(core.config.node, &core.map));
         }
         let (context, replies) = (self.context(core), &mut core.outbox.replies);
-        let own = (&mut self.machine, (&self.slots, &*core.map));
-        match core.outbox.answers.read(own, time, (&mut round, rest), context, replies) {
+        let (machine, locator) = (&mut self.machine, (&self.slots, &*core.map));
+        match core.outbox.answers.read(machine, locator, time, (&mut round, rest), context, replies)
+        {
             Answered::Wholly => return true,
             Answered::UpTo(due) => {
                 round.due = due;

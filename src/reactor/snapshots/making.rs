@@ -40,7 +40,9 @@ impl Core {
     /// Begins to write a received state.
     pub(crate) fn make_install(
         &mut self,
-        (group, meta, install): (GroupId, SnapshotMeta, Install),
+        group: GroupId,
+        meta: SnapshotMeta,
+        install: Install,
         effects: &mut Effects,
     ) {
         let (identity, place) = (self.config.identity(), (meta, install.cut.clone()));
@@ -96,7 +98,7 @@ impl Core {
     pub(crate) fn give_up(&mut self, install: Install, replica: &mut Replica) {
         let Install { from, transfer, bytes, machine, .. } = install;
         self.remains.add_machine(machine);
-        replica.end_receiving(self, (from, transfer, bytes), false);
+        replica.end_receiving(self, from, transfer, bytes, false);
     }
 
     /// Acts on a snapshot of `replica` that has become durable: trims the log, or installs the
@@ -128,9 +130,9 @@ impl Core {
         let mark = wal::SnapshotMark { index: meta.index, term: meta.term };
         self.persistence.log_mut().stage_reset(replica.group, mark);
         self.persistence.log_mut().trim(replica.group, meta.index);
-        replica.install((machine, cut), meta.index, self);
+        replica.install(machine, cut, meta.index, self);
         replica.step(now, raft::Input::SnapshotInstalled { from, snapshot: meta });
-        replica.end_receiving(self, (from, transfer, bytes), true);
+        replica.end_receiving(self, from, transfer, bytes, true);
     }
 }
 
@@ -159,10 +161,10 @@ impl Replica {
             core.persistence.log_mut().trim(self.group, meta.index);
             self.compacted(now, meta);
             self.end_quarantine();
-            self.end_receiving(core, (from, transfer, bytes), true);
+            self.end_receiving(core, from, transfer, bytes, true);
         } else {
             tracing::warn!(group = %self.group, "the leader's state came too late to go on from");
-            self.end_receiving(core, (from, transfer, bytes), false);
+            self.end_receiving(core, from, transfer, bytes, false);
         }
     }
 

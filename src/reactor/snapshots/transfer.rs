@@ -67,9 +67,9 @@ impl Replica {
         };
         core.retention.keep_for(self.group, to, place.0.index);
         let stream = core.snapshot_of(self, place);
-        let name = (core.next_number(), self.raft.term());
+        let (transfer, term) = (core.next_number(), self.raft.term());
         let timeout = core.config.election_timeout;
-        core.snapshots.sendings.begin(now, (self.group, to), name, stream, timeout);
+        core.snapshots.sendings.begin(now, (self.group, to), transfer, term, stream, timeout);
     }
 
     /// Takes a follower's acknowledgement of pieces, or its word that it has given up.
@@ -185,7 +185,9 @@ impl Replica {
     pub(crate) fn end_receiving(
         &mut self,
         core: &mut Core,
-        (from, transfer, bytes): (NodeId, u64, u64),
+        from: NodeId,
+        transfer: u64,
+        bytes: u64,
         installed: bool,
     ) {
         let ended = |Sender { node, transfer: its, .. }| (node, its) == (from, transfer);

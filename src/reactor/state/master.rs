@@ -130,12 +130,13 @@ impl MasterState {
     pub(crate) fn reconcile(
         &mut self,
         machine: &mut Machine,
-        (newest, epoch): (&[u8], u64),
+        newest: &[u8],
+        epoch: u64,
         abandoned: &[GroupId],
         losses: Losses,
     ) {
         let (Some(master), Ok(newest)) = (self.master.as_mut(), decode_map(newest)) else { return };
-        let result = master.reconcile((newest, epoch), abandoned, losses, machine.applied().2);
+        let result = master.reconcile(newest, epoch, abandoned, losses, machine.applied().2);
         self.decide(machine, result.map(Some));
     }
 

@@ -60,7 +60,7 @@ pub(crate) fn read_old_entries(host: &mut Host, now: Time, effects: &mut Effects
                 return host.core.retention.old_entries.want(wanted);
             }
             (None, Wanted::Entries { group, from, to }) => {
-                entries_read(host, now, group, (to, from), Vec::new());
+                entries_read(host, now, group, to, from, Vec::new());
             }
             (None, _) => rewrite_read(&mut host.core, None),
         }
@@ -94,7 +94,7 @@ pub(crate) fn log_read(host: &mut Host, now: Time, read: u64, bytes: &[u8]) {
             });
             let records = records.into_iter().map(|(_, record)| record);
             let entries = records.map_while(convert::entry_of).collect();
-            entries_read(host, now, group, (to, from), entries);
+            entries_read(host, now, group, to, from, entries);
         }
     }
 }
@@ -104,7 +104,8 @@ fn entries_read(
     host: &mut Host,
     now: Time,
     group: GroupId,
-    (to, from): (NodeId, Index),
+    to: NodeId,
+    from: Index,
     entries: Vec<raft::Entry>,
 ) {
     if let Some(i) = host.position(group) {

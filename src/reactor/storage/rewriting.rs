@@ -218,7 +218,7 @@ fn begin_install(host: &mut Host, now: Time, effects: &mut Effects) {
         let wanted = replica.wants_state(meta.index);
         let passed = replica.has_passed(install.cut.as_ref());
         if wanted && !passed && may_skip(host, now, i, meta.index) {
-            return host.core.make_install((group, meta, install), effects);
+            return host.core.make_install(group, meta, install, effects);
         }
         host.core.give_up(install, &mut host.replicas[i]);
     }

@@ -19,11 +19,12 @@ impl Reactor {
         &mut self,
         now: Time,
         node: NodeId,
-        (incarnation, first): (Incarnation, bool),
+        incarnation: Incarnation,
+        first: bool,
         smp: u16,
     ) {
         self.host.core.peers.identified(node, incarnation, first);
-        if self.host.core.peers.up(now, node, (incarnation, smp)) {
+        if self.host.core.peers.up(now, node, incarnation, smp) {
             self.placement.resume_maps_with(&mut self.host.core, node);
             self.movement.report_all_to(&mut self.host, node);
             self.node_changed(now, node);
@@ -120,7 +121,7 @@ impl Reactor {
         let here =
             self.host.replicas.iter().filter(|it| it.is_here()).map(|it| (it.group, &it.raft));
         let Core { peers, config, map, .. } = &mut self.host.core;
-        for node in peers.review_strangers((config.node, map), &hubs, here, effects) {
+        for node in peers.review_strangers(config.node, map, &hubs, here, effects) {
             self.placement.resume_maps_with(&mut self.host.core, node);
             tell_all_whereabouts(&mut self.host, node);
         }

@@ -92,7 +92,7 @@ impl Reactor {
             }
             (Some(Incoming::Movement { body, sender, sent }), _) => {
                 let origin = Origin { sender, node: from.node };
-                self.movement.came(&mut self.host, now, group, (origin, sent), body);
+                self.movement.came(&mut self.host, now, group, origin, sent, body);
             }
             (Some(Incoming::Raft(message)), Some(i))
                 if disk_fitness(&self.host.core)
@@ -141,11 +141,11 @@ impl Reactor {
             }
             (Some(Incoming::State(message)), Some(i)) => {
                 let core = &mut self.host.core;
-                self.host.replicas[i].state_message(core, now, (from.node, term), message);
+                self.host.replicas[i].state_message(core, now, from.node, term, message);
                 self.host.touch(i);
             }
             (Some(Incoming::Room(message)), Some(i)) => {
-                room_message(&mut self.host, now, i, (from.node, term), message);
+                room_message(&mut self.host, now, i, from.node, term, message);
             }
             (Some(_), _) => {}
             (None, _) => tracing::warn!(%from, "entry of an unknown kind refused"),
@@ -156,7 +156,7 @@ impl Reactor {
     pub(super) fn core_message(&mut self, now: Time, from: CoreId, message: CoreMessage) {
         match message {
             CoreMessage::Request { connection, frame } => {
-                forwarded_frame(&mut self.host, now, (from, connection), frame);
+                forwarded_frame(&mut self.host, now, from, connection, frame);
             }
             CoreMessage::Reply { connection, bytes } => {
                 self.host.core.outbox.relay(connection, &bytes);
@@ -273,7 +273,8 @@ impl Reactor {
                     now,
                     i,
                     origin,
-                    (message, frame.bytes.len()),
+                    message,
+                    frame.bytes.len(),
                 );
             }
             (Ok(_), _) => {}

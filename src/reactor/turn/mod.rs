@@ -111,7 +111,7 @@ impl Reactor {
                 self.placement.map_told(&mut self.host, &mut self.movement, now, epoch, bytes);
             }
             Input::NodeUp { node, incarnation, first, smp } => {
-                self.node_up(now, node, (incarnation, first), smp);
+                self.node_up(now, node, incarnation, first, smp);
             }
             Input::NodeDown { node } => self.node_down(now, node),
             Input::PeerLinkReset { peer } => self.reset_peer(now, peer.node),

@@ -135,7 +135,7 @@ impl NativeClient {
     ) -> Option<ReplyBuilder> {
         let user = Some(self.login.user()).filter(|_| !self.login.is_unrestricted())?;
         let owner = owner_by(self.cipher.as_ref()?);
-        let check = |operation: &Operation<'_>| check_operation((user, owner), operation);
+        let check = |operation: &Operation<'_>| check_operation(user, owner, operation);
         let refusal = operations.clone().find_map(|operation| check(&operation).err())?;
         self.log(guard, refusal, now);
         let mut answers = ReplyBuilder::new();
@@ -149,10 +149,10 @@ impl NativeClient {
     /// The request with its real session, and its calls with their owner.
     fn rewritten(&self, request: Request<'_>) -> Result<Screened, WireError> {
         let Some(cipher) = &self.cipher else { return Ok(Screened::Passed) };
-        let (mut frame, whose) = (Vec::new(), (self.login.user(), owner_by(cipher)));
+        let (mut frame, user, owner) = (Vec::new(), self.login.user(), owner_by(cipher));
         match request {
             Request::Write(batch) => {
-                let mut builder = rebuild(batch.operations(), whose)?;
+                let mut builder = rebuild(batch.operations(), user, owner)?;
                 if batch.atomic {
                     builder.make_atomic();
                 }
@@ -161,7 +161,7 @@ impl NativeClient {
                 builder.encode_write(batch.request, batch.group, session, lowest, &mut frame);
             }
             Request::Read(batch) if batch.operations().any(|it| it.kind == OperationKind::Call) => {
-                let builder = rebuild(batch.operations(), whose)?;
+                let builder = rebuild(batch.operations(), user, owner)?;
                 builder.encode_read(batch.request, batch.group, &mut frame);
             }
             Request::CloseSession { request, group, session } => {
@@ -199,7 +199,8 @@ fn owner_by(cipher: &SessionCipher) -> Owner {
 /// Builds a frame anew. Patching a crafted one is unsafe: the session's bytes could also be part of a checked key.
 fn rebuild(
     operations: Operations<'_>,
-    (user, owner): (&User, Owner),
+    user: &User,
+    owner: Owner,
 ) -> Result<RequestBuilder, WireError> {
     let (mut builder, count) = (RequestBuilder::new(), operations.len());
     for mut operation in operations {
@@ -224,10 +225,7 @@ fn rebuild(
     Ok(builder)
 }
 
-fn check_operation(
-    (user, owner): (&User, Owner),
-    operation: &Operation<'_>,
-) -> Result<(), Violation> {
+fn check_operation(user: &User, owner: Owner, operation: &Operation<'_>) -> Result<(), Violation> {
     let args = (operation.kind == OperationKind::Call).then(|| arguments_of(operation.value));
     let Some(args) = args.flatten() else {
         return check_native(user, operation.kind.number(), operation.key);

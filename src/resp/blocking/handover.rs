@@ -29,7 +29,7 @@ impl Blocking {
             cx.outbox.touched.push(state.id);
             return self.probes.push_back((cx.now + PROBE_TIME, popped, pending));
         }
-        deliver(cx, state, (popped, pending), 0);
+        deliver(cx, state, popped, pending, 0);
     }
 
     /// Sends the rest of the replies whose time has come.
@@ -37,7 +37,7 @@ impl Blocking {
         while let Some((_, popped, pending)) = self.probes.pop_front_if(|it| it.0 <= cx.now) {
             let mut state =
                 cx.connections.take_out(pending.connection).expect("it has a command in flight");
-            deliver(cx, &mut state, (popped, pending), 1);
+            deliver(cx, &mut state, popped, pending, 1);
             cx.connections.put_back(state);
             cx.proceed(pending.connection);
         }
@@ -62,7 +62,8 @@ impl Blocking {
 fn deliver(
     cx: &mut Context,
     state: &mut Connection,
-    (popped, pending): (Popped, Pending),
+    popped: Popped,
+    pending: Pending,
     sent: usize,
 ) {
     if popped.reply.len() > AT_ONCE_MAX {

@@ -25,6 +25,7 @@ use crate::connection::{
 use crate::context::Context;
 use crate::plan::Way;
 use crate::protocol::{Failure, Rope, STOPPING, Verdict, write_encoded};
+use crate::stats::Timing;
 use crate::tracking::Tracker;
 
 /// Puts a blocking command in flight that was admitted as exclusive. `call` is that command, perhaps inside `ONCE`.
@@ -33,7 +34,8 @@ pub(crate) fn block(
     cx: &mut Context,
     state: &mut Connection,
     command: &'static Command,
-    (slot, may_part): (Slot, bool),
+    slot: Slot,
+    may_part: bool,
     call: &Rope,
 ) -> Verdict {
     // The command's group would answer with the same error.
@@ -41,7 +43,7 @@ pub(crate) fn block(
         return cx.reject(state, command, "ERR the keys to wait for exceed 256 KiB");
     }
     let wait = wait_of(cx, state, slot, call);
-    begin(cx, state, command, wait, (may_part, None))
+    begin(cx, state, command, wait, may_part, None)
 }
 
 /// Puts a guest in flight, like [`block`]. `call` pops from the one key that the client is invited to.
@@ -49,12 +51,13 @@ pub(crate) fn join(
     cx: &mut Context,
     state: &mut Connection,
     command: &'static Command,
-    (slot, seat): (Slot, Vec<u8>),
+    slot: Slot,
+    seat: Vec<u8>,
     call: Vec<u8>,
 ) -> Verdict {
     // With the prefix of the client's watchers, cancelling the guest would release what is reserved for those.
     let wait = Wait { slot, id: new_name(cx, state), command: call };
-    begin(cx, state, command, wait, (false, Some(seat)))
+    begin(cx, state, command, wait, false, Some(seat))
 }
 
 fn begin(
@@ -62,7 +65,8 @@ fn begin(
     state: &mut Connection,
     command: &'static Command,
     wait: Wait,
-    (may_part, seat): (bool, Option<Vec<u8>>),
+    may_part: bool,
+    seat: Option<Vec<u8>>,
 ) -> Verdict {
     let ending = cx.is_stopping.then_some(Ending::Stopping);
     let mut blocked =
@@ -70,7 +74,7 @@ fn begin(
     if let Err(error) = submit_step(cx, &mut blocked, state.input.has_ended) {
         return cx.reject(state, command, &format!("ERR {error}"));
     }
-    let pending = state.begin_call(command, (Way::Exclusive.into(), Shape::Ok), cx.now);
+    let pending = state.begin_call(command, Way::Exclusive.into(), Shape::Ok, cx.now);
     cx.put_in_flight(blocked.ticket, pending);
     state.waiting.blocked = Some(Box::new(blocked));
     Verdict::Begun
@@ -147,7 +151,8 @@ impl Blocking {
         state.client.heard = cx.now;
         self.answer_blocked(cx, &mut state, pending, *blocked, progress);
         if state.prefetch.is_none() {
-            cx.stats.settled(&mut state, pending.place, pending.command, (cx.wall_time(), took));
+            let when = Timing { at: cx.wall_time(), took };
+            cx.stats.settled(&mut state, pending.place, pending.command, when);
         }
         go_on(cx, tracker, state);
     }
@@ -280,7 +285,7 @@ impl Blocking {
         let pending = cx.calls.pending[ticket].expect("it has a step");
         state.settle(pending.place, true, |_| {});
         state.is_closing = true;
-        cx.stats.settled(state, pending.place, pending.command, (at, Micros(0)));
+        cx.stats.settled(state, pending.place, pending.command, Timing { at, took: Micros(0) });
         cx.outbox.touched.push(connection);
         let popped = Popped { wait, reply: Vec::new().into(), is_kept: has_waited || is_withdrawn };
         if is_withdrawn {

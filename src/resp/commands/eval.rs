@@ -21,6 +21,7 @@ use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::plan::{Source, Traits, Way};
 use crate::protocol::{Args, Handled, NOT_AN_INTEGER, Unresolved, declared_keys, keys};
+use crate::routing::ScriptCall;
 use crate::scripts::Program;
 
 /// A source up to this length is hardly longer than its name, and stands in its place.
@@ -51,7 +52,8 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
     if slots.is_empty() {
         slots.push(cx.any_slot(state.mode()));
     }
-    Ok(router.run_script(cx, state, (command, script.source), (slots, traits), args.within(2)))
+    let call = ScriptCall { command, source: script.source, args: args.within(2) };
+    Ok(router.run_script(cx, state, call, slots, traits))
 }
 
 /// Writes the head of the call for an `EVAL`, `EVALSHA` or `FCALL` into the submitter's buffer.

@@ -80,7 +80,7 @@ impl Steps<'_> {
     }
 
     /// Asks for keys from a place on.
-    fn scan_from(&mut self, (from, cursor): (u16, i64), words: &[Vec<u8>]) {
+    fn scan_from(&mut self, from: u16, cursor: i64, words: &[Vec<u8>]) {
         let Some(slot) = self.served_from(from) else { return };
         let cursor = if slot.number() == from { cursor } else { 0 };
         let part = if cursor == 0 { 0 } else { WITHIN_SLOT };
@@ -100,7 +100,7 @@ pub(super) fn scan(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     let wanted = Some(usize::try_from(count).unwrap_or(0));
     let job = Scan { words: words.clone(), wanted, ..Scan::default() };
     Ok(gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
-        steps.scan_from((slot, place), &words);
+        steps.scan_from(slot, place, &words);
     }))
 }
 
@@ -108,7 +108,7 @@ pub(super) fn keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     let words = [&b"COUNT"[..], b"10000", b"MATCH", args.at(1)].map(<[u8]>::to_vec);
     let job = ReadAhead::new(Scan { words: words.to_vec(), ..Scan::default() }, KEYS_WINDOW);
     gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
-        steps.scan_from((0, 0), &words);
+        steps.scan_from(0, 0, &words);
     })
 }
 
@@ -139,7 +139,7 @@ impl MultiStep for Scan {
         let cursor = if next.map(Slot::number) == Some(page.next) { page.number } else { 0 };
         self.cursor = next.map_or(0, |next| cursor << SLOT_BITS | i64::from(next.number()));
         if self.wanted.is_none_or(|wanted| self.count < wanted && self.calls < SCAN_CALLS_MAX) {
-            steps.scan_from((page.next, cursor), &self.words);
+            steps.scan_from(page.next, cursor, &self.words);
         }
         Ok(())
     }

@@ -23,13 +23,13 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     let command = state.called().container();
     let (inner, slots) =
         check(gateway, state, args).map_err(|error| gateway.cx.reject(state, command, &error))?;
-    let work = work_of(gateway, state, (inner, args), slots)?;
+    let work = work_of(gateway, state, inner, args, slots)?;
     let Gateway { router, cx, .. } = gateway;
     let plan = router.admit(cx, state, command, work.outline())?;
     Ok(if plan.route == Route::Wait(Line::Gateway) {
         router.advance_wait(cx, state, &BlockingCommand::once(state, inner, args))
     } else {
-        router.begin(cx, state, (command, Shape::Reply), plan, work)
+        router.begin(cx, state, command, Shape::Reply, plan, work)
     })
 }
 
@@ -61,7 +61,8 @@ fn check(
 fn work_of(
     gateway: &mut Gateway,
     state: &mut Connection,
-    (inner, args): (&'static Command, Args<'_>),
+    inner: &'static Command,
+    args: Args<'_>,
     slots: Vec<Slot>,
 ) -> Result<Work, Unresolved> {
     let own = args.within(INNER);

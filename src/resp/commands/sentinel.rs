@@ -98,7 +98,7 @@ pub(super) fn replicas(gateway: &mut Gateway, state: &mut Connection, args: Args
                 ("slave-repl-offset", "0"),
                 ("replica-announced", "1"),
             ];
-            write_instance(cx, (&format!("{host}:{port}"), node), address, flags, &more, writer);
+            write_instance(cx, &format!("{host}:{port}"), node, address, flags, &more, writer);
         });
     })
 }
@@ -108,7 +108,7 @@ pub(super) fn sentinels(gateway: &mut Gateway, state: &mut Connection, _: Args<'
         writer.list(others(cx, listener, cx.view.node), |(node, address), writer| {
             let is_up = cx.view.nodes[&node].is_up;
             let flags = if is_up { "sentinel" } else { "s_down,sentinel,disconnected" };
-            write_instance(cx, (&cx.view.name(node), node), address, flags, &[], writer);
+            write_instance(cx, &cx.view.name(node), node, address, flags, &[], writer);
         });
     })
 }
@@ -180,13 +180,14 @@ fn write_master(cx: &Context, listener: Listener, name: &str, writer: &mut Write
         ("quorum", &(cx.view.map.nodes.len() / 2 + 1).to_string()),
         ("parallel-syncs", "1"),
     ];
-    write_instance(cx, (name, node), address, flags, &more, writer);
+    write_instance(cx, name, node, address, flags, &more, writer);
 }
 
 /// Writes the fields that masters, replicas and Sentinels have in common, and then `more`.
 fn write_instance(
     cx: &Context,
-    (name, node): (&str, NodeId),
+    name: &str,
+    node: NodeId,
     (host, port): (&str, u16),
     flags: &str,
     more: &[(&str, &str)],

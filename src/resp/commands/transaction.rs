@@ -48,7 +48,7 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     }
     if let Some(work) = work.take_if(|_| goes_first) {
         let shape = if transaction.plain.is_empty() { Shape::Transaction } else { Shape::Queued };
-        let verdict = router.begin(cx, state, (command, shape), plan, work);
+        let verdict = router.begin(cx, state, command, shape, plan, work);
         if shape == Shape::Queued && verdict == Verdict::Begun {
             state.multi.exec =
                 Some(Box::new(transaction.into_exec(ExecCall::Awaited, is_in_doubt)));

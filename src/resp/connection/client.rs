@@ -63,7 +63,8 @@ impl Usage {
 impl Client {
     pub(crate) fn new(
         id: u64,
-        (address, local): (SocketAddr, SocketAddr),
+        address: SocketAddr,
+        local: SocketAddr,
         listener: Listener,
         now: Time,
     ) -> Self {

@@ -90,8 +90,10 @@ impl Queue {
     /// Adds the next command of a locked batch, whose call `write` appends. `key`: the command's only one, if that is known.
     pub(super) fn push(
         &mut self,
-        (pending, may_log): (Pending, bool),
-        (slot, key): (Slot, Option<&[u8]>),
+        pending: Pending,
+        may_log: bool,
+        slot: Slot,
+        key: Option<&[u8]>,
         write: impl FnOnce(&mut Vec<u8>),
     ) {
         let (start, first) = (self.calls.len(), self.keys.len());

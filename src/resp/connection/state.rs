@@ -259,7 +259,8 @@ impl Connection {
     pub(crate) fn begin_call(
         &mut self,
         command: &'static Command,
-        (reach, shape): (Reach, Shape),
+        reach: Reach,
+        shape: Shape,
         began: Time,
     ) -> Pending {
         let (place, silent) = (self.begin(reach), self.replies.mode != ReplyMode::On);
@@ -271,12 +272,14 @@ impl Connection {
     /// Adds the command that was just begun to a locked batch. See [`Queue::push`](super::Queue::push).
     pub(crate) fn enqueue(
         &mut self,
-        command: (Pending, bool),
-        place: (Slot, Option<&[u8]>),
+        pending: Pending,
+        may_log: bool,
+        slot: Slot,
+        key: Option<&[u8]>,
         write: impl FnOnce(&mut Vec<u8>),
     ) -> Verdict {
         self.burst.company = Company::Locked;
-        self.burst.queue.get_or_insert_default().push(command, place, write);
+        self.burst.queue.get_or_insert_default().push(pending, may_log, slot, key, write);
         Verdict::Begun
     }
 

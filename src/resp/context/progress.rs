@@ -7,6 +7,7 @@ use sunstar_wire::resp::Writer;
 use super::output::Output;
 use super::state::Context;
 use crate::connection::{Awaited, Reason, Stall, Whereabouts};
+use crate::stats::Timing;
 
 impl Context {
     /// Answers a command that has waited for other cores or the broker.
@@ -16,7 +17,7 @@ impl Context {
         write: impl FnOnce(&Self, &mut Writer<'_>),
     ) {
         let Some(mut state) = self.connections.take_out(awaited.connection) else { return };
-        let when = (self.wall_time(), self.now.since(awaited.began));
+        let when = Timing { at: self.wall_time(), took: self.now.since(awaited.began) };
         state.settle(awaited.place, awaited.silent, |writer| write(self, writer));
         self.stats.settled(&mut state, awaited.place, awaited.called, when);
         self.connections.put_back(state);

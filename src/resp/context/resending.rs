@@ -8,6 +8,7 @@ use super::state::Context;
 use crate::connection::{Connection, Pending, Queue, Queued, Reason};
 use crate::plan::{Order, Reach, Reached, Way};
 use crate::protocol::{Args, LIMITS, keys};
+use crate::stats::Timing;
 
 impl Context {
     /// Sends the next round of a connection that has no call on its way.
@@ -63,7 +64,7 @@ impl Context {
             if let (true, Reason::Refused(rejection)) = (is_overtaken(&command), &command.reason) {
                 let outcome = Outcome::Rejected(*rejection);
                 state.settle(pending.place, pending.silent, |it| pending.answer(&outcome, it));
-                let when = (self.wall_time(), self.now.since(pending.began));
+                let when = Timing { at: self.wall_time(), took: self.now.since(pending.began) };
                 self.stats.settled(state, pending.place, pending.command, when);
             } else {
                 reached.add(pending.reach);
@@ -81,8 +82,9 @@ impl Context {
         parser.step(bytes, &LIMITS).expect("it was parsed before");
         let args = Args::new(&parser, bytes);
         let key = keys::of(command, args).next().unwrap_or(args.at(0));
-        let how = (pending.reach, state.mode().scope_of(command, pending.database));
-        let submitted = self.submit_keyed(command, how, (key, Slot::of_key(key)), args);
+        let scope = state.mode().scope_of(command, pending.database);
+        let submitted =
+            self.submit_keyed(command, pending.reach, scope, key, Slot::of_key(key), args);
         let (ticket, shape) = submitted.expect("it was accepted before");
         self.put_in_flight(ticket, Pending { shape, ..pending });
     }

@@ -35,8 +35,10 @@ impl Context {
     pub(crate) fn submit_keyed(
         &mut self,
         command: &Command,
-        (reach, scope): (Reach, Scope),
-        (key, slot): (&[u8], Slot),
+        reach: Reach,
+        scope: Scope,
+        key: &[u8],
+        slot: Slot,
         args: Args<'_>,
     ) -> Result<(usize, Shape), String> {
         let has_plain_key = (1..=KEY_MAX).contains(&key.len());
@@ -50,9 +52,8 @@ impl Context {
         } else {
             let mut head = std::mem::take(&mut self.calls.buffer);
             write_head(scope, command, &mut head);
-            let place = (slot, has_plain_key.then_some(key));
-            let ticket =
-                self.submit_arguments(place, &head, args.within(1), reach.way == Way::Read);
+            let (key, reads) = (has_plain_key.then_some(key), reach.way == Way::Read);
+            let ticket = self.submit_arguments(slot, key, &head, args.within(1), reads);
             self.calls.buffer = head;
             (ticket, Shape::Reply)
         };
@@ -62,7 +63,8 @@ impl Context {
     /// Gives the client core the call that is `head` and `args`, for a slot and perhaps a key of it.
     fn submit_arguments(
         &mut self,
-        (slot, key): (Slot, Option<&[u8]>),
+        slot: Slot,
+        key: Option<&[u8]>,
         head: &[u8],
         args: Args<'_>,
         reads: bool,
@@ -124,7 +126,7 @@ impl Context {
         way: Way,
     ) -> Result<usize, CommandError> {
         let head = std::mem::take(&mut self.calls.buffer);
-        let ticket = self.submit_arguments((slot, None), &head, args, way == Way::Read);
+        let ticket = self.submit_arguments(slot, None, &head, args, way == Way::Read);
         self.calls.buffer = head;
         ticket
     }
@@ -141,14 +143,15 @@ impl Context {
         &mut self,
         state: &mut Connection,
         command: &'static Command,
-        (plan, shape): (Plan, Shape),
+        plan: Plan,
+        shape: Shape,
         ticket: Result<usize, CommandError>,
     ) -> Verdict {
         let ticket = match ticket {
             Ok(ticket) => ticket,
             Err(error) => return self.reject(state, command, &format!("ERR {error}")),
         };
-        let pending = state.begin_call(command, (plan.reach, shape), self.now);
+        let pending = state.begin_call(command, plan.reach, shape, self.now);
         self.put_in_flight(ticket, pending);
         if plan.is_exclusive {
             state.make_exclusive();

@@ -53,7 +53,7 @@ impl Gateway {
             Content::Barrier(number) => self.cx.send_to(from, Content::BarrierPassed(number)),
             Content::BarrierPassed(number) => self.barriers.caught_up(number),
             Content::Redirected { source, target, owed } => {
-                self.tracker.redirected(&mut self.cx, (from, source), target, &owed);
+                self.tracker.redirected(&mut self.cx, from, source, target, &owed);
             }
             Content::TargetGone { source, target } => target_gone(&mut self.cx, source, target),
         }

@@ -12,6 +12,7 @@ use crate::gateway::Gateway;
 use crate::plan::Way;
 use crate::protocol::{Answered, Refusal, Shared, elements_in, reply_of};
 use crate::routing::note_watcher;
+use crate::stats::Timing;
 use crate::tracking::{note_executed, note_write};
 
 /// Bytes that a socket is given at once, at most. More are given in parts.
@@ -51,7 +52,7 @@ impl Gateway {
             if pending.shape == Shape::Watcher {
                 let outcome = reply_of(&completion.outcome).map(<[u8]>::to_vec);
                 current = None;
-                note_watcher(&mut self.cx, (pending.connection, ticket), outcome);
+                note_watcher(&mut self.cx, pending.connection, ticket, outcome);
                 continue;
             }
             if !matches!(completion.outcome, Outcome::Applied(_)) {
@@ -61,8 +62,7 @@ impl Gateway {
             if let Shape::Sequenced(call) = pending.shape {
                 current = None;
                 let (connections, outcome) = (&mut self.cx.connections, &completion.outcome);
-                match self.router.sequencer.take(connections, (call, pending), outcome, self.cx.now)
-                {
+                match self.router.sequencer.take(connections, call, pending, outcome, self.cx.now) {
                     Some(own) => pending = own,
                     None => continue,
                 }
@@ -82,7 +82,7 @@ impl Gateway {
                         state.burst.sets_aside(&pending, &completion);
                     }
                     let number = applied.number;
-                    self.settle_long((ticket, pending), number, executed);
+                    self.settle_long(ticket, pending, number, executed);
                     continue;
                 }
             }
@@ -135,7 +135,7 @@ impl Gateway {
                 });
             }
             let took = self.cx.now.since(pending.began);
-            self.cx.stats.settled(state, pending.place, pending.command, (at, took));
+            self.cx.stats.settled(state, pending.place, pending.command, Timing { at, took });
         }
         while let Some(connection) = self.cx.outbox.answered.pop() {
             self.cx.proceed(connection);
@@ -146,7 +146,8 @@ impl Gateway {
     #[cold]
     fn settle_long(
         &mut self,
-        (ticket, pending): (usize, Pending),
+        ticket: usize,
+        pending: Pending,
         number: i64,
         executed: Option<Executed>,
     ) {
@@ -185,7 +186,7 @@ impl Gateway {
     fn pass_on(&mut self, pending: Pending, reply: Answered) {
         match pending.shape {
             Shape::Step { number, step } => {
-                return self.router.advance(&mut self.cx, (number, step), reply, pending);
+                return self.router.advance(&mut self.cx, number, step, reply, pending);
             }
             Shape::Sequenced(call) => {
                 let lookups = self.router.sequencer.keep(
@@ -198,7 +199,7 @@ impl Gateway {
             }
             _ => {}
         }
-        let when = (self.cx.wall_time(), self.cx.now.since(pending.began));
+        let when = Timing { at: self.cx.wall_time(), took: self.cx.now.since(pending.began) };
         let Some(state) = self.cx.connections.get_mut(pending.connection) else { return };
         let Pending { place, silent, .. } = pending;
         match (pending.shape, reply) {

@@ -136,7 +136,7 @@ impl Gateway {
             return self.cx.turn_away(connection, &LoginError::Protected.to_string());
         }
         self.cx.stats.statistics.accepted += 1;
-        let client = Client::new(self.cx.next_client_id(), (from, to), listener, self.cx.now);
+        let client = Client::new(self.cx.next_client_id(), from, to, listener, self.cx.now);
         let login = self.access.guard().anonymous();
         self.cx.connections.insert(Connection::new(connection, client, login));
     }

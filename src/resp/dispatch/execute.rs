@@ -105,7 +105,7 @@ impl Gateway {
             _ if state.multi.queued.is_some() && !ends_queue(command.id) => {
                 self.queue(state, called, args)
             }
-            (Run::Here(run) | Run::Alone(run), _) => self.run_here(state, (called, run), args),
+            (Run::Here(run) | Run::Alone(run), _) => self.run_here(state, called, run, args),
             (Run::Keyed, _) => self.router.keyed(&mut self.cx, state, called, args),
         };
         self.answered(state, Some(called), args, verdict)
@@ -114,7 +114,8 @@ impl Gateway {
     fn run_here(
         &mut self,
         state: &mut Connection,
-        (called, handler): (&'static Command, &dyn Handler),
+        called: &'static Command,
+        handler: &dyn Handler,
         args: Args<'_>,
     ) -> Verdict {
         let verdict = handler.run(self, state, args);
@@ -161,7 +162,7 @@ impl Gateway {
         }
         if state.tracking.is_some() {
             let scripts_report = self.router.situation(&self.cx, state).reports_reads();
-            self.tracker.note_reads(state, (called, args), verdict, scripts_report);
+            self.tracker.note_reads(state, called, args, verdict, scripts_report);
         }
         if state.replies.mode != ReplyMode::Off {
             let skips = std::mem::take(&mut state.replies.skips_next);

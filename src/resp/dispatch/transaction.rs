@@ -59,16 +59,16 @@ impl Gateway {
         match called.id {
             _ if command.runs_script() => {
                 let slots = declared_keys(command, args).map(Slot::of_key);
-                transaction.add_call((called, args), (head, rest), slots);
+                transaction.add_call(called, args, head, rest, slots);
             }
             id if !matches!(id, Id::Transaction(_)) && keys::of(called, args).next().is_some() => {
                 write_head(mode.scope_of(command, transaction.database), command, head);
                 let slots = keys::of(called, args).map(Slot::of_key);
-                transaction.add_call((called, args), (head, rest), slots);
+                transaction.add_call(called, args, head, rest, slots);
             }
             _ if called.has(Flags::KEYSPACE) && self.router.policy.is_atomic(mode) => {
                 let head = keyspace_head(transaction.database);
-                transaction.add_call((called, args), (&head, args), std::iter::empty());
+                transaction.add_call(called, args, &head, args, std::iter::empty());
                 if called.reads() {
                     let request = args.to_request();
                     transaction.plain_bytes += request.len();
@@ -144,7 +144,7 @@ impl Gateway {
                 let work = std::mem::take(&mut **work);
                 exec.calls = ExecCall::Awaited;
                 let verdict =
-                    self.router.begin(&mut self.cx, state, (command, Shape::Queued), plan, work);
+                    self.router.begin(&mut self.cx, state, command, Shape::Queued, plan, work);
                 if verdict != Verdict::Begun {
                     exec.calls =
                         ExecCall::Failed(Failure::Redis(Code::Invalid, NOT_SENT.to_owned()));

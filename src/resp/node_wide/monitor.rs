@@ -77,20 +77,21 @@ impl Monitors {
     fn show_redacted(&mut self, cx: &Context, state: &Connection, id: Id, args: Args<'_>) {
         let redacted = |at| if is_secret(id, args, at) { b"(redacted)" } else { args.at(at) };
         let arguments: Vec<&[u8]> = (0..args.len()).map(redacted).collect();
-        self.write_line(cx, (state.modes.database, &state.client.address), &arguments);
+        self.write_line(cx, state.modes.database, &state.client.address, &arguments);
     }
 
     /// Writes the `MONITOR` line for a command that a script has run.
     pub(crate) fn show_scripted(&mut self, cx: &Context, database: u8, call: &[u8]) {
         if let Some(arguments) = arguments_of(call).filter(|_| self.is_active()) {
-            self.write_line(cx, (database, &"lua"), &arguments);
+            self.write_line(cx, database, &"lua", &arguments);
         }
     }
 
     fn write_line(
         &mut self,
         cx: &Context,
-        (database, origin): (u8, &dyn Display),
+        database: u8,
+        origin: &dyn Display,
         arguments: &[&[u8]],
     ) {
         let ((seconds, micros), lines) = (cx.wall(), &mut self.lines);

@@ -83,7 +83,7 @@ impl Split {
         let mut queued = calls.arguments(0..calls.len());
         for &count in &work.key_counts {
             let call = if is_transaction { queued.next()? } else { 0..calls.len() };
-            let sum = split.add((calls, call), slots.split_off(..count)?, work.slots[0])?;
+            let sum = split.add(calls, call, slots.split_off(..count)?, work.slots[0])?;
             split.sums.push(sum);
         }
         let others = split.parts.keys().copied().filter(|&slot| Some(slot) != split.guard);
@@ -94,7 +94,8 @@ impl Split {
     /// Adds the next command, whose keys are in `slots`. One without keys runs in `anywhere`.
     fn add(
         &mut self,
-        (calls, call): (&Rope, Range<usize>),
+        calls: &Rope,
+        call: Range<usize>,
         slots: &[Slot],
         anywhere: Slot,
     ) -> Option<Sum> {
@@ -109,8 +110,8 @@ impl Split {
         let (head, rest) = (call.start..places[name].end, &places[name + 1..]);
         let (width, sum) = match Command::of_call(first[name])?.id {
             // The last value is missing. `MSET` without any arguments gets the same error from a group.
-            Id::MSET if rest.len() % 2 == 1 => return self.add((calls, head), &[], anywhere),
-            Id::MSETEX => return self.add_msetex((calls, head), rest, slots),
+            Id::MSET if rest.len() % 2 == 1 => return self.add(calls, head, &[], anywhere),
+            Id::MSETEX => return self.add_msetex(calls, head, rest, slots),
             Id::MSET => (2, Sum::One(None)),
             Id::DEL | Id::EXISTS | Id::TOUCH | Id::UNLINK => (1, Sum::Number(0)),
             Id::MGET => (1, Sum::Values(vec![None; slots.len()])),
@@ -129,7 +130,8 @@ impl Split {
     /// Adds an `MSETEX`. Each slot gets its own count and pairs, and all options.
     fn add_msetex(
         &mut self,
-        (calls, head): (&Rope, Range<usize>),
+        calls: &Rope,
+        head: Range<usize>,
         arguments: &[Range<usize>],
         slots: &[Slot],
     ) -> Option<Sum> {

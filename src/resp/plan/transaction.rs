@@ -105,8 +105,10 @@ impl Transaction {
     /// Adds the call that is `head` and `args`, for the command `called` with all its arguments.
     pub(crate) fn add_call(
         &mut self,
-        (called, all): (&'static Command, Args<'_>),
-        (head, args): (&[u8], Args<'_>),
+        called: &'static Command,
+        all: Args<'_>,
+        head: &[u8],
+        args: Args<'_>,
         slots: impl Iterator<Item = Slot>,
     ) {
         self.called.push(called.id);

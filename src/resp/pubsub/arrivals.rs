@@ -20,7 +20,9 @@ impl PubSub {
         &mut self,
         cx: &Context,
         id: BatchId,
-        (kind, channel, length): (Kind, &[u8], usize),
+        kind: Kind,
+        channel: &[u8],
+        length: usize,
         budget: &mut Budget,
     ) -> bool {
         let mut patterns = self.subscribers[Kind::Pattern as usize].keys();
@@ -48,7 +50,9 @@ impl PubSub {
     pub(super) fn take_piece(
         &mut self,
         cx: &mut Context,
-        (id, offset, piece): (BatchId, usize, &[u8]),
+        id: BatchId,
+        offset: usize,
+        piece: &[u8],
         left: &mut BatchLimits,
     ) -> u32 {
         let Some(arrival) = self.arrivals.get_mut(&id) else { return 0 };
@@ -63,15 +67,14 @@ impl PubSub {
             return 0;
         }
         let Arrival { kind, channel, bytes, .. } = self.arrivals.remove(&id).expect("found above");
-        self.publish(cx, (kind, &channel), bytes.as_deref().map_err(|it| *it), left)
+        self.publish(cx, kind, &channel, bytes.as_deref().map_err(|it| *it), left)
     }
 
     /// Gives up the messages whose senders have stopped.
     pub(crate) fn expire_arrivals(&mut self, cx: &mut Context) {
         let is_over = |_: &BatchId, it: &mut Arrival| cx.now.since(it.heard_at) >= SILENCE_MAX;
         for (_, arrival) in self.arrivals.extract_if(.., is_over).collect::<Vec<_>>() {
-            let subject = (arrival.kind, &arrival.channel[..]);
-            self.publish(cx, subject, Err(LOST), &mut BatchLimits::new(cx));
+            self.publish(cx, arrival.kind, &arrival.channel, Err(LOST), &mut BatchLimits::new(cx));
         }
     }
 }

@@ -48,17 +48,18 @@ impl PubSub {
         let mut answer = Answer::default();
         match request {
             Request::Publish(kind, channel, message) => {
-                answer.count = self.publish(cx, (kind, channel), Ok(message), left);
+                answer.count = self.publish(cx, kind, channel, Ok(message), left);
                 if answer.count == 0 {
                     self.note_miss(cx);
                 }
             }
             Request::Begin(id, kind, channel, length) => {
-                let message = (kind, channel, length as usize);
-                answer.count = self.begin_message(cx, id, message, &mut left.budget).into();
+                let length = length as usize;
+                answer.count =
+                    self.begin_message(cx, id, kind, channel, length, &mut left.budget).into();
             }
             Request::Piece(id, offset, bytes) => {
-                answer.count = self.take_piece(cx, (id, offset as usize, bytes), left);
+                answer.count = self.take_piece(cx, id, offset as usize, bytes, left);
             }
             Request::Count(kind, channel) => {
                 let count = self.subscribers[kind as usize].get(channel).map_or(0, BTreeSet::len);
@@ -86,7 +87,8 @@ impl PubSub {
     pub(super) fn publish(
         &mut self,
         cx: &mut Context,
-        (kind, channel): (Kind, &[u8]),
+        kind: Kind,
+        channel: &[u8],
         message: Result<&[u8], CutReason>,
         BatchLimits { room, budget }: &mut BatchLimits,
     ) -> u32 {

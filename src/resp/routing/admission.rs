@@ -100,7 +100,7 @@ impl Router {
         work: Work,
     ) -> Verdict {
         match self.admit(cx, state, command, work.outline()) {
-            Ok(plan) => self.begin(cx, state, (command, Shape::Reply), plan, work),
+            Ok(plan) => self.begin(cx, state, command, Shape::Reply, plan, work),
             Err(verdict) => verdict,
         }
     }
@@ -113,7 +113,8 @@ impl Router {
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
-        (command, shape): (&'static Command, Shape),
+        command: &'static Command,
+        shape: Shape,
         plan: Plan,
         work: Work,
     ) -> Verdict {
@@ -121,32 +122,32 @@ impl Router {
         match plan.route {
             Route::OneGroup(Call::Plain) => {
                 let ticket = cx.submit_call(slot, work.whole(), work.reads());
-                cx.begin_plain(state, command, (plan, shape), ticket)
+                cx.begin_plain(state, command, plan, shape, ticket)
             }
             Route::LockedBatch => {
-                let pending = state.begin_call(command, (plan.reach, shape), cx.now);
-                state.enqueue((pending, true), (slot, None), |calls| work.whole().write_to(calls))
+                let pending = state.begin_call(command, plan.reach, shape, cx.now);
+                state.enqueue(pending, true, slot, None, |calls| work.whole().write_to(calls))
             }
             Route::OneGroup(Call::Across { .. }) | Route::Split => {
                 let mut steps = cx.steps(state.mode(), 0);
-                let job = Divided::begin(shared.clone(), (plan, shape), work, &mut steps);
-                self.send_requests(cx, state, (command, plan.footprint()), job, steps.requests)
+                let job = Divided::begin(shared.clone(), plan, shape, work, &mut steps);
+                self.send_requests(cx, state, command, plan.footprint(), job, steps.requests)
             }
             Route::OneGroup(Call::Tentative { .. })
             | Route::ValidatedRead(Validation::Stamps)
             | Route::Commit => {
                 let mut steps = cx.steps(state.mode(), 0);
-                let job = Atomic::begin(shared.clone(), (plan, shape), work, &mut steps);
+                let job = Atomic::begin(shared.clone(), plan, shape, work, &mut steps);
                 let requests = steps.requests;
                 let verdict =
-                    self.send_requests(cx, state, (command, plan.footprint()), job, requests);
+                    self.send_requests(cx, state, command, plan.footprint(), job, requests);
                 if plan.is_pipelined() {
                     state.burst.note_merged(plan.sharing);
                 }
                 verdict
             }
             Route::Wait(Line::OneGroup { may_part }) => {
-                block(cx, state, command, (slot, may_part), &work.whole())
+                block(cx, state, command, slot, may_part, &work.whole())
             }
             Route::Local
             | Route::CrossSlot

@@ -51,11 +51,12 @@ enum Phase {
 impl Atomic {
     pub(super) fn begin(
         shared: Rc<Coordination>,
-        (plan, shape): (Plan, Shape),
+        plan: Plan,
+        shape: Shape,
         work: Work,
         steps: &mut Steps<'_>,
     ) -> Self {
-        let mut atomic = Self::sent(shared, (plan, shape), work);
+        let mut atomic = Self::sent(shared, plan, shape, work);
         match plan.route {
             Route::OneGroup(_) => atomic.send_tentative(steps),
             Route::ValidatedRead(_) if let Some(read) = StampedRead::begin(&atomic.work, steps) => {
@@ -69,7 +70,8 @@ impl Atomic {
     /// Work whose tentative call is in flight already.
     pub(super) const fn sent(
         shared: Rc<Coordination>,
-        (plan, shape): (Plan, Shape),
+        plan: Plan,
+        shape: Shape,
         work: Work,
     ) -> Self {
         let (phase, has_strayed) = (Phase::Tentative, false);
@@ -184,7 +186,7 @@ impl MultiStep for Atomic {
         let outcome = match &mut self.phase {
             Phase::Tentative => self.take_tentative(outcome, steps),
             Phase::Reading(read) => {
-                let ending = read.advance(&self.work, (step, outcome), steps);
+                let ending = read.advance(&self.work, step, outcome, steps);
                 ending.and_then(|ending| self.end_read(ending, steps))
             }
             Phase::Sharing if matches!(outcome, Err(Failure::Refused(Refusal::Unshared))) => {

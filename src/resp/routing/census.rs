@@ -78,7 +78,7 @@ impl<J: MultiStep> Census<J> {
             (self.before, self.phase) = (sum, Phase::Surveying);
             self.survey.send(steps);
         } else if let Some((plan, work)) = self.whole.take().filter(|_| sum != self.before) {
-            let atomic = Atomic::begin(self.shared.clone(), (plan, Shape::Reply), work, steps);
+            let atomic = Atomic::begin(self.shared.clone(), plan, Shape::Reply, work, steps);
             self.phase = Phase::Repeating(Box::new(atomic));
         }
     }

@@ -24,7 +24,8 @@ pub(super) struct Divided {
 impl Divided {
     pub(super) fn begin(
         shared: Rc<Coordination>,
-        (plan, shape): (Plan, Shape),
+        plan: Plan,
+        shape: Shape,
         work: Work,
         steps: &mut Steps<'_>,
     ) -> Self {

@@ -16,6 +16,13 @@ use crate::protocol::{Args, Unfit, Verdict, keys};
 /// The bytes that the prefix for `CLIENT NO-TOUCH` adds to a read's call.
 const UNTOUCHED_BYTES: usize = size_of::<u32>() + UNTOUCHED.len();
 
+/// The key that a command is routed by, and the key's slot.
+#[derive(Clone, Copy)]
+struct RoutingKey<'a> {
+    key: &'a [u8],
+    slot: Slot,
+}
+
 impl Router {
     /// Plans a command on keys, and begins it unless it must wait or is redirected. `called` may be a subcommand.
     pub(crate) fn keyed(
@@ -34,7 +41,7 @@ impl Router {
                 traits |= Traits::KEYLESS | Traits::DIRECT | Traits::UNLOGGED;
                 (args.at(0), Slot::of_key(args.at(0)))
             }
-            Err(Unfit::CrossSlot) => return self.keyed_work(cx, state, (called, args), None),
+            Err(Unfit::CrossSlot) => return self.keyed_work(cx, state, called, args, None),
             Err(unfit) => return cx.reject(state, called, &unfit.text()),
         };
         let (mut size, mut is_untouched) = (args.size(), false);
@@ -51,16 +58,16 @@ impl Router {
         let scope = state.mode().scope_of(called, state.modes.database);
         match plan.route {
             Route::OneGroup(Call::Plain) if is_untouched => {
-                read_untouched(cx, state, (called, args), (plan, slot), scope)
+                read_untouched(cx, state, called, args, plan, slot, scope)
             }
             Route::OneGroup(Call::Plain) => {
-                send(cx, state, (called, args), (plan, scope), (key, slot))
+                send(cx, state, called, args, plan, scope, RoutingKey { key, slot })
             }
             Route::LockedBatch => {
                 write_head(scope, called, &mut cx.calls.buffer);
-                enqueue(cx, state, (called, args), (plan, traits), (slot, key))
+                enqueue(cx, state, called, args, plan, traits, RoutingKey { key, slot })
             }
-            _ => self.keyed_work(cx, state, (called, args), Some(plan)),
+            _ => self.keyed_work(cx, state, called, args, Some(plan)),
         }
     }
 
@@ -80,7 +87,7 @@ impl Router {
         let scope = Scope::of(state.modes.database);
         match self.admit(cx, state, command, Outline { slots: &[slot], traits, size: args.size() })
         {
-            Ok(plan) => send(cx, state, (command, args), (plan, scope), (key, slot)),
+            Ok(plan) => send(cx, state, command, args, plan, scope, RoutingKey { key, slot }),
             Err(verdict) => verdict,
         }
     }
@@ -91,7 +98,8 @@ impl Router {
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
-        (called, args): (&'static Command, Args<'_>),
+        called: &'static Command,
+        args: Args<'_>,
         admitted: Option<Plan>,
     ) -> Verdict {
         let slots: Vec<_> = keys::of(called, args).map(Slot::of_key).collect();
@@ -105,7 +113,7 @@ impl Router {
             Ok(Plan { route: Route::Wait(Line::Gateway), .. }) => {
                 self.advance_wait(cx, state, &BlockingCommand::of(state, called, args))
             }
-            Ok(plan) => self.begin(cx, state, (called, Shape::Reply), plan, work),
+            Ok(plan) => self.begin(cx, state, called, Shape::Reply, plan, work),
             Err(verdict) => verdict,
         }
     }
@@ -117,12 +125,14 @@ impl Router {
 fn send(
     cx: &mut Context,
     state: &mut Connection,
-    (command, args): (&'static Command, Args<'_>),
-    (plan, scope): (Plan, Scope),
-    key: (&[u8], Slot),
+    command: &'static Command,
+    args: Args<'_>,
+    plan: Plan,
+    scope: Scope,
+    RoutingKey { key, slot }: RoutingKey<'_>,
 ) -> Verdict {
-    match cx.submit_keyed(command, (plan.reach, scope), key, args) {
-        Ok((ticket, shape)) => cx.begin_plain(state, command, (plan, shape), Ok(ticket)),
+    match cx.submit_keyed(command, plan.reach, scope, key, slot, args) {
+        Ok((ticket, shape)) => cx.begin_plain(state, command, plan, shape, Ok(ticket)),
         Err(error) => cx.reject(state, command, &error),
     }
 }
@@ -132,8 +142,10 @@ fn send(
 fn read_untouched(
     cx: &mut Context,
     state: &mut Connection,
-    (called, args): (&'static Command, Args<'_>),
-    (plan, slot): (Plan, Slot),
+    called: &'static Command,
+    args: Args<'_>,
+    plan: Plan,
+    slot: Slot,
     scope: Scope,
 ) -> Verdict {
     let mut head = Vec::new();
@@ -141,7 +153,7 @@ fn read_untouched(
     // An exclusive plain call is staged, and so runs in the log, where the `NO-TOUCH` prefix is unknown.
     cx.calls.buffer = [call_of((!plan.is_exclusive).then_some(UNTOUCHED)), head].concat();
     let ticket = cx.submit_buffer(slot, args.within(1), plan.reach.way);
-    cx.begin_plain(state, called, (plan, Shape::Reply), ticket)
+    cx.begin_plain(state, called, plan, Shape::Reply, ticket)
 }
 
 /// Queues a keyed command for the sequencer. Its head is in the submitter's buffer.
@@ -149,14 +161,16 @@ fn read_untouched(
 fn enqueue(
     cx: &Context,
     state: &mut Connection,
-    (called, args): (&'static Command, Args<'_>),
-    (plan, traits): (Plan, Traits),
-    (slot, key): (Slot, &[u8]),
+    called: &'static Command,
+    args: Args<'_>,
+    plan: Plan,
+    traits: Traits,
+    RoutingKey { key, slot }: RoutingKey<'_>,
 ) -> Verdict {
     let has_one_key = keys::of(called, args).nth(1).is_none() && !called.has(Flags::KEY_PATTERNS);
-    let pending = state.begin_call(called, (plan.reach, Shape::Reply), cx.now);
+    let pending = state.begin_call(called, plan.reach, Shape::Reply, cx.now);
     let may_log = !traits.contains(Traits::UNLOGGED);
-    state.enqueue((pending, may_log), (slot, has_one_key.then_some(key)), |calls| {
+    state.enqueue(pending, may_log, slot, has_one_key.then_some(key), |calls| {
         calls.extend_from_slice(&cx.calls.buffer);
         args.from(1).for_each(|it| push_argument(calls, it));
     })

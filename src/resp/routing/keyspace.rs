@@ -34,17 +34,17 @@ impl Router {
             Ok(plan) => plan,
             Err(verdict) => return verdict,
         };
-        let (own, shared) = ((command, plan.footprint()), self.coordination.clone());
+        let (reach, shared) = (plan.footprint(), self.coordination.clone());
         let mut steps = cx.steps(state.mode(), database);
         match plan.route {
             Route::Split => {
                 ask(&mut steps);
-                self.send_requests(cx, state, own, job, steps.requests)
+                self.send_requests(cx, state, command, reach, job, steps.requests)
             }
             Route::ValidatedRead(Validation::Survey) => {
                 ask(&mut steps);
                 let survey = Survey::around(job, &mut steps);
-                self.send_requests(cx, state, own, survey, steps.requests)
+                self.send_requests(cx, state, command, reach, survey, steps.requests)
             }
             Route::ValidatedRead(_) => {
                 work.traits.remove(Traits::WALKS);
@@ -52,16 +52,16 @@ impl Router {
                 let survey = Survey::new(job, cx.steps(state.mode(), database), ask);
                 let is_one_step = command.id == Id::DBSIZE && cx.has_one_owner;
                 let census = Census::begin(shared, survey, repeat, is_one_step, &mut steps);
-                self.send_requests(cx, state, own, census, steps.requests)
+                self.send_requests(cx, state, command, reach, census, steps.requests)
             }
             _ if command.has(Flags::PER_KEY) && !cx.rules.commits_without_limits() => {
                 let mut later = cx.steps(state.mode(), database);
                 ask(&mut later);
-                let atomic = Atomic::begin(shared, (plan, Shape::Reply), work, &mut steps);
+                let atomic = Atomic::begin(shared, plan, Shape::Reply, work, &mut steps);
                 let flush = Flushing::new(atomic, job, later.requests);
-                self.send_requests(cx, state, own, flush, steps.requests)
+                self.send_requests(cx, state, command, reach, flush, steps.requests)
             }
-            _ => self.begin(cx, state, (command, Shape::Reply), plan, work),
+            _ => self.begin(cx, state, command, Shape::Reply, plan, work),
         }
     }
 }

@@ -39,7 +39,7 @@ impl Router {
             let others = if is_committed { members.len() as u64 - 1 } else { 0 };
             self.coordination.count(|it| it.committed += others);
             for (member, outcome) in members {
-                self.advance(cx, (member.number, member.step), outcome, member.pending);
+                self.advance(cx, member.number, member.step, outcome, member.pending);
             }
         }
 

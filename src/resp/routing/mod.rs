@@ -36,5 +36,6 @@ mod waiting;
 pub(crate) use keyspace::keyspace_head;
 pub(crate) use read_ahead::{ReadAhead, WITHIN_SLOT, Window};
 pub(crate) use registry::{READ, WRITE};
+pub(crate) use scripts::ScriptCall;
 pub(crate) use state::{MultiStep, Router};
 pub(crate) use waiting::{BlockingCommand, end_wait_across, note_watcher};

@@ -14,6 +14,7 @@ use crate::connection::{Connection, Pending, Popped, Shape};
 use crate::context::Context;
 use crate::plan::{Reach, Request, Step, Steps, Way};
 use crate::protocol::{Answered, Failure, Refusal, Verdict};
+use crate::stats::Timing;
 
 impl Router {
     /// Begins a multi-step command, whose first steps `ask` asks for.
@@ -27,7 +28,7 @@ impl Router {
     ) -> Verdict {
         let mut steps = cx.steps(state.mode(), state.modes.database);
         ask(&mut steps);
-        self.send_requests(cx, state, (state.called().container(), way), job, steps.requests)
+        self.send_requests(cx, state, state.called().container(), way, job, steps.requests)
     }
 
     /// Begins a multi-step command whose first steps are `requests`.
@@ -35,11 +36,12 @@ impl Router {
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
-        (command, reach): (&'static Command, impl Into<Reach>),
+        command: &'static Command,
+        reach: impl Into<Reach>,
         job: impl MultiStep + 'static,
         requests: Vec<Request>,
     ) -> Verdict {
-        let pending = state.begin_call(command, (reach.into(), Shape::Ok), cx.now);
+        let pending = state.begin_call(command, reach.into(), Shape::Ok, cx.now);
         let number = self.begun;
         self.begun += 1;
         let (database, in_burst) = (state.modes.database, state.burst.reached.len());
@@ -75,13 +77,14 @@ impl Router {
     pub(crate) fn advance(
         &mut self,
         cx: &mut Context,
-        (number, step): (u64, Step),
+        number: u64,
+        step: Step,
         outcome: Answered,
         pending: Pending,
     ) {
         let in_flight = self.multi_steps.remove(&number);
         let mut in_flight = in_flight
-            .or_else(|| self.promote_script((number, step), pending))
+            .or_else(|| self.promote_script(number, step, pending))
             .expect("a step is awaited");
         in_flight.awaited -= 1;
         let mut steps = cx.steps(in_flight.mode, in_flight.database);
@@ -141,7 +144,7 @@ impl Router {
             for (number, request, pending) in due.remove() {
                 let step = request.step;
                 if let Err(error) = submit(cx, number, request, pending) {
-                    self.advance(cx, (number, step), Err(error), pending);
+                    self.advance(cx, number, step, Err(error), pending);
                 }
             }
         }
@@ -219,7 +222,7 @@ fn conclude(cx: &mut Context, in_flight: &mut InFlight, pending: &Pending) -> Op
     }
     state.settle_with(pending.place, pending.silent, reply);
     if state.prefetch.is_none() {
-        cx.stats.settled(&mut state, pending.place, pending.command, (at, took));
+        cx.stats.settled(&mut state, pending.place, pending.command, Timing { at, took });
     }
     cx.connections.put_back(state);
     cx.proceed(pending.connection);

@@ -25,15 +25,22 @@ use crate::context::{Context, rope_of};
 use crate::plan::{Call, Outline, Plan, Route, Source, Step, Traits, Way, Work, is_one_slot};
 use crate::protocol::{Args, Verdict};
 
+/// A command such as `EVAL`, with the script source that it names and its remaining arguments.
+pub(crate) struct ScriptCall<'a> {
+    pub(crate) command: &'static Command,
+    pub(crate) source: Option<Rc<Source>>,
+    pub(crate) args: Args<'a>,
+}
+
 impl Router {
     /// Plans and begins the script whose call is the submitter's buffer and `args`. `source`: the one that the call names.
     pub(crate) fn run_script(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
-        (command, source): (&'static Command, Option<Rc<Source>>),
-        (slots, traits): (&[Slot], Traits),
-        args: Args<'_>,
+        ScriptCall { command, source, args }: ScriptCall<'_>,
+        slots: &[Slot],
+        traits: Traits,
     ) -> Verdict {
         let size = cx.calls.buffer.len() + args.size() + source.as_ref().map_or(0, |it| it.bytes());
         let traits = traits | Traits::INDIVISIBLE | Traits::of_bulk(slots.len(), size);
@@ -51,18 +58,18 @@ impl Router {
                 if let (Ok(ticket), Some(source)) = (&ticket, &source) {
                     cx.lend(*ticket, source);
                 }
-                cx.begin_plain(state, command, (plan, Shape::Reply), ticket)
+                cx.begin_plain(state, command, plan, Shape::Reply, ticket)
             }
             // A caching client's barrier and a prefetch need a multi-step command, so they cannot take this short cut.
             Route::OneGroup(Call::Tentative { .. })
                 if is_short && state.tracking.is_none() && state.prefetch.is_none() =>
             {
-                self.send_tentative(cx, state, (command, source), (plan, slots), args)
+                self.send_tentative(cx, state, ScriptCall { command, source, args }, plan, slots)
             }
             _ => {
                 let call = rope_of(cx.calls.buffer.clone(), args);
                 let work = Work::command(call, slots.to_vec(), traits).with_source(source);
-                self.begin(cx, state, (command, Shape::Reply), plan, work)
+                self.begin(cx, state, command, Shape::Reply, plan, work)
             }
         }
     }
@@ -71,9 +78,9 @@ impl Router {
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
-        (command, source): (&'static Command, Option<Rc<Source>>),
-        (plan, slots): (Plan, &[Slot]),
-        args: Args<'_>,
+        ScriptCall { command, source, args }: ScriptCall<'_>,
+        plan: Plan,
+        slots: &[Slot],
     ) -> Verdict {
         let (part, slot, way) = (self.local_scripts.reserve(), slots[0], plan.reach.way);
         let place = &mut self.local_scripts.places[part as usize];
@@ -97,7 +104,7 @@ impl Router {
 
         let (number, step) = (self.begun, Step { slot, part });
         self.begun += 1;
-        let pending = state.begin_call(command, (plan.reach, Shape::Step { number, step }), cx.now);
+        let pending = state.begin_call(command, plan.reach, Shape::Step { number, step }, cx.now);
         cx.put_in_flight(ticket, Pending { reach: way.on(slot), ..pending });
         place.sent = Some(Sent {
             number,
@@ -141,7 +148,8 @@ impl Router {
     /// Turns a tentative script into a multi-step command, after its call has had any outcome but a commit.
     pub(super) fn promote_script(
         &mut self,
-        (number, step): (u64, Step),
+        number: u64,
+        step: Step,
         pending: Pending,
     ) -> Option<InFlight> {
         let Place { sent, mut call, slots } =
@@ -151,7 +159,7 @@ impl Router {
         call.drain(..start);
         let traits = Traits::ANY_KEYS | Traits::READS.when(plan.reach.way == Way::Read);
         let work = Work::command(call.into(), slots, traits).with_source(source);
-        let job = Atomic::sent(self.coordination.clone(), (plan, Shape::Reply), work);
+        let job = Atomic::sent(self.coordination.clone(), plan, Shape::Reply, work);
         Some(InFlight {
             mode,
             database,

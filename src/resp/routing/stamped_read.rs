@@ -69,7 +69,8 @@ impl StampedRead {
     pub(super) fn advance(
         &mut self,
         work: &Work,
-        (step, outcome): (Step, Answered),
+        step: Step,
+        outcome: Answered,
         steps: &mut Steps<'_>,
     ) -> Option<ReadEnd> {
         let outcome = outcome.and_then(|reply| steps.collect(reply, &mut self.collected));

@@ -9,6 +9,13 @@ use sunstar_commands::{Command, Flags};
 /// The most samples that are kept of an event.
 const SAMPLES_MAX: usize = 160;
 
+/// The wall-clock time at which a command finished, and how long the command took.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timing {
+    pub(crate) at: WallTime,
+    pub(crate) took: Micros,
+}
+
 /// The samples of the latency monitor, by event.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Latencies(pub(crate) BTreeMap<String, Event>);
@@ -39,7 +46,7 @@ impl Latencies {
     pub(super) fn sample(
         &mut self,
         called: &'static Command,
-        (at, took): (WallTime, Micros),
+        Timing { at, took }: Timing,
         threshold: u64,
     ) {
         let millis = took.0 / 1_000;
@@ -79,7 +86,8 @@ mod tests {
     fn samples_of_cores_are_put_together_second_by_second() {
         let set = sunstar_commands::Id::SET.command();
         let sample = |latencies: &mut Latencies, second: u64, millis| {
-            let when = (WallTime(second * 1_000_000), Micros::from_millis(millis));
+            let when =
+                Timing { at: WallTime(second * 1_000_000), took: Micros::from_millis(millis) };
             latencies.sample(set, when, 10);
         };
         let (mut one, mut other) = (Latencies::default(), Latencies::default());

@@ -8,7 +8,7 @@ mod slow_log;
 
 pub(crate) use counters::Figures;
 pub use counters::{CommandTotals, CrossTotals, Totals};
-pub(crate) use latency::{Event, Latencies};
+pub(crate) use latency::{Event, Latencies, Timing};
 pub(crate) use recorder::Stats;
 pub(crate) use report::{BlockingCounts, PubSubCounts, Report, TrackingCounts};
 pub(crate) use slow_log::SlowCommand;

@@ -4,7 +4,7 @@ use sunstar_base::{Micros, WallTime};
 use sunstar_commands::Command;
 
 use super::counters::Statistics;
-use super::latency::Latencies;
+use super::latency::{Latencies, Timing};
 use super::slow_log::SlowLog;
 use crate::connection::{Connection, Note};
 use crate::node::{Parameter, Parameters};
@@ -46,14 +46,14 @@ impl Stats {
         state: &mut Connection,
         place: u64,
         called: &'static Command,
-        (at, took): (WallTime, Micros),
+        when: Timing,
     ) {
-        self.done(state, called, (at, took));
-        if self.is_slow(took)
-            && self.slow_log.wants(at, self.parameters.amount(Parameter::SlowCommandsMax))
+        self.done(state, called, when);
+        if self.is_slow(when.took)
+            && self.slow_log.wants(when.at, self.parameters.amount(Parameter::SlowCommandsMax))
             && let Some(note) = state.burst.notes.of(place)
         {
-            self.note_slow((at, took), state, note);
+            self.note_slow(when, state, note);
         }
     }
 
@@ -65,9 +65,9 @@ impl Stats {
         args: Args<'_>,
         at: WallTime,
     ) {
-        self.done(state, called, (at, Micros(0)));
+        self.done(state, called, Timing { at, took: Micros(0) });
         if self.is_slow(Micros(0)) {
-            self.note_slow((at, Micros(0)), state, Note::of(called.id, args));
+            self.note_slow(Timing { at, took: Micros(0) }, state, Note::of(called.id, args));
         }
     }
 
@@ -79,24 +79,19 @@ impl Stats {
         true
     }
 
-    fn done(
-        &mut self,
-        state: &mut Connection,
-        called: &'static Command,
-        (at, took): (WallTime, Micros),
-    ) {
+    fn done(&mut self, state: &mut Connection, called: &'static Command, when: Timing) {
         let failed = self.take_failure(state);
         let tracks_latency = self.parameters.get(Parameter::LatencyTracking) != 0;
-        self.statistics.done(called, took, failed, tracks_latency);
+        self.statistics.done(called, when.took, failed, tracks_latency);
         let threshold = self.parameters.amount(Parameter::LatencyMillis);
-        self.latencies.sample(called, (at, took), threshold);
+        self.latencies.sample(called, when, threshold);
     }
 
     fn is_slow(&self, took: Micros) -> bool {
         u64::try_from(self.parameters.get(Parameter::SlowMicros)).is_ok_and(|slow| took.0 >= slow)
     }
 
-    fn note_slow(&mut self, when: (WallTime, Micros), state: &Connection, note: Note) {
+    fn note_slow(&mut self, when: Timing, state: &Connection, note: Note) {
         let max = self.parameters.amount(Parameter::SlowCommandsMax);
         self.slow_log.push(when, &state.client, note, max);
     }

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use sunstar_base::{Micros, WallTime};
 
+use super::latency::Timing;
 use crate::connection::{Client, Note};
 
 /// Bytes that an entry keeps of its client's name, which may have a megabyte.
@@ -46,7 +47,7 @@ impl SlowLog {
     /// Adds a command of `client`, and drops the oldest entries beyond `max`.
     pub(super) fn push(
         &mut self,
-        (at, took): (WallTime, Micros),
+        Timing { at, took }: Timing,
         client: &Client,
         note: Note,
         max: u64,

@@ -18,7 +18,7 @@ pub(super) fn command(words: &[&str]) -> String {
 }
 
 fn start() -> (Door, ConnectionId) {
-    let (mut door, client) = Door::with_client();
+    let (door, client) = Door::with_client();
     (door, client)
 }
 

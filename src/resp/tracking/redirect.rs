@@ -51,7 +51,7 @@ impl Tracker {
     ) {
         let core = cx.core_of_client(target);
         if core == cx.settings.core {
-            self.redirected(cx, (core, source), target, &owed);
+            self.redirected(cx, core, source, target, &owed);
         } else {
             cx.send_to(core, Content::Redirected { source, target, owed });
         }
@@ -61,7 +61,8 @@ impl Tracker {
     pub(crate) fn redirected(
         &mut self,
         cx: &mut Context,
-        (core, source): (u16, ConnectionId),
+        core: u16,
+        source: ConnectionId,
         target: u64,
         owed: &[Stale],
     ) {

@@ -164,7 +164,8 @@ impl Tracker {
     pub(crate) fn note_reads(
         &mut self,
         state: &mut Connection,
-        (called, args): (Option<&'static Command>, Args<'_>),
+        called: Option<&'static Command>,
+        args: Args<'_>,
         verdict: Verdict,
         scripts_report: bool,
     ) {

@@ -219,7 +219,7 @@ impl Large {
             if let Some(trail) = &mut trailing.0 {
                 trail.replaced(old, item);
             }
-            forget((*kind, old), totals, index);
+            forget(*kind, old, totals, index);
         });
         if let Some(trail) = trailing.0.as_mut().filter(|_| items.len() > before) {
             trail.added(item);
@@ -274,7 +274,7 @@ impl Large {
         let mut old = std::mem::replace(self, kept);
         if let Some(mut trail) = old.take_trail() {
             let old_cost = old.counts();
-            trail.rebuilt((old, old_cost), self.counts());
+            trail.rebuilt(old, old_cost, self.counts());
             self.trailing.0 = Some(trail);
         }
     }
@@ -318,7 +318,7 @@ impl Large {
             if let Some(trail) = &mut self.trailing.0 {
                 trail.dropped(item);
             }
-            forget((self.kind, item), &mut self.totals, &mut self.index);
+            forget(self.kind, item, &mut self.totals, &mut self.index);
             self.charge_change(item.size());
         }
         self.items.cut(ranks);
@@ -342,7 +342,7 @@ impl Large {
             if let Some(trail) = &mut trailing.0 {
                 trail.dropped(old);
             }
-            forget((*kind, old), totals, index);
+            forget(*kind, old, totals, index);
         });
         self.charge_change(before - self.size());
     }
@@ -430,7 +430,7 @@ impl Drop for Large {
     }
 }
 
-fn forget((kind, item): (Kind, Item<'_>), totals: &mut Totals, index: &mut Tree) {
+fn forget(kind: Kind, item: Item<'_>, totals: &mut Totals, index: &mut Tree) {
     totals.hash = totals.hash.wrapping_sub(hash_of(item));
     totals.size -= item.size();
     if kind == Kind::SortedSet {

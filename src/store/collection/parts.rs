@@ -247,7 +247,7 @@ impl Large {
         let (mut part, size) = (Vec::new(), about_bytes.clamp(1, PART_BYTES));
         for _ in 0..PART_LEAVES {
             if let Some((source, number)) = at.chunks {
-                let rest = self.write_chunks(earlier, at, (source, number), size, &mut part);
+                let rest = self.write_chunks(earlier, at, source, number, size, &mut part);
                 at.chunks = rest.map(|number| (source, number));
                 if source == Source::Unfinished {
                     return (form, part, rest.map(|_| at));
@@ -276,7 +276,8 @@ impl Large {
         &self,
         earlier: &Self,
         at: Progress,
-        (source, first): (Source, usize),
+        source: Source,
+        first: usize,
         size: usize,
         part: &mut Vec<u8>,
     ) -> Option<usize> {

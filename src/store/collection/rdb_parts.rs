@@ -19,12 +19,14 @@ pub(crate) type Parts<'a> = &'a dyn Fn(&mut dyn FnMut(&[u8]) -> io::Result<()>) 
 /// `ahead_ms` turns the deadlines of fields into dates. Returns whether it is a [disputed](rdb::Element::is_disputed) stream.
 pub(crate) fn write_parts(
     writer: &mut Writer<impl Write>,
-    (key, expiry_ms): (&[u8], Option<i64>),
-    (kind, parts): (Kind, Parts<'_>),
+    key: &[u8],
+    expiry_ms: Option<i64>,
+    kind: Kind,
+    parts: Parts<'_>,
     ahead_ms: i64,
 ) -> io::Result<bool> {
     if kind == Kind::Stream {
-        return write_stream(writer, (key, expiry_ms), parts);
+        return write_stream(writer, key, expiry_ms, parts);
     }
     let mut outline = Outline::new(kind.to_rdb());
     read(kind, parts, &mut |items| {
@@ -32,7 +34,7 @@ pub(crate) fn write_parts(
         Ok(())
     })?;
     let state = StreamState::default();
-    let mut open = writer.begin_collection(key, (&outline, &state), expiry_ms);
+    let mut open = writer.begin_collection(key, &outline, &state, expiry_ms);
     read(kind, parts, &mut |items| {
         let mut run = elements(kind, items, ahead_ms);
         if kind != Kind::SortedSet {
@@ -48,7 +50,8 @@ pub(crate) fn write_parts(
 
 fn write_stream(
     writer: &mut Writer<impl Write>,
-    (key, expiry_ms): (&[u8], Option<i64>),
+    key: &[u8],
+    expiry_ms: Option<i64>,
     parts: Parts<'_>,
 ) -> io::Result<bool> {
     // The header and the records are small beside the entries, which need the names of their fields from them.
@@ -66,7 +69,7 @@ fn write_stream(
     })?;
     outline.set_last(rest.header().last);
     let state = rest.stream_state();
-    let mut open = writer.begin_collection(key, (&outline, &state), expiry_ms);
+    let mut open = writer.begin_collection(key, &outline, &state, expiry_ms);
     read_entries(&rest, parts, &mut |run| open.add(run.iter().copied()))?;
     open.end(&state).map(|()| is_disputed)
 }

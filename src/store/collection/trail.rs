@@ -129,7 +129,7 @@ impl<C> Trail<C> {
     }
 
     /// What stays is held twice. It counts only beyond a seventh of what went: trimming must work when memory is full.
-    pub(super) fn rebuilt(&mut self, (old, old_cost): (C, Bytes), new_cost: Bytes) {
+    pub(super) fn rebuilt(&mut self, old: C, old_cost: Bytes, new_cost: Bytes) {
         let (old_cost, new_cost) = (old_cost.by(self.rules), new_cost.by(self.rules));
         let went = old_cost.saturating_sub(new_cost);
         self.bytes += STEP_BYTES + went + new_cost.saturating_sub(went / 7);

@@ -75,7 +75,7 @@ pub(crate) fn of_value_end(key: u64, value: &[u8], position: usize) -> u64 {
 
 /// What of [`of_value`] depends on the bytes from `start` to before `end`, which lie within `value`: a change
 /// of them alone changes nothing else.
-pub(crate) fn of_value_range(key: u64, value: &[u8], (start, end): (usize, usize)) -> u64 {
+pub(crate) fn of_value_range(key: u64, value: &[u8], start: usize, end: usize) -> u64 {
     let (first, last) = (start / 8, end.div_ceil(8));
     let words = (first..last).map(|word| {
         let bytes = &value[word * 8..value.len().min(word * 8 + 8)];
@@ -182,9 +182,9 @@ mod tests {
         for start in 0..text.len() {
             for end in start..=text.len() {
                 let whole = of_value(7, &text);
-                let rest = whole.wrapping_sub(of_value_range(7, &text, (start, end)));
+                let rest = whole.wrapping_sub(of_value_range(7, &text, start, end));
                 text[start..end].iter_mut().for_each(|byte| *byte = byte.wrapping_add(1));
-                let now = rest.wrapping_add(of_value_range(7, &text, (start, end)));
+                let now = rest.wrapping_add(of_value_range(7, &text, start, end));
                 assert_eq!(now, of_value(7, &text), "{start} to {end}");
             }
         }

@@ -48,7 +48,8 @@ impl Expiries {
     pub(crate) fn replace(
         &mut self,
         slot: Slot,
-        (old, new): (u64, u64),
+        old: u64,
+        new: u64,
         first_left: impl FnOnce() -> u64,
     ) {
         let first = self.slots.get(slot).first;
@@ -170,7 +171,7 @@ mod tests {
                 _ => {
                     let new = rng.u64(..60).saturating_sub(10);
                     let old = model.insert((slot, key), new).unwrap_or(0);
-                    expiries.replace(slot, (old, new), || first_in(&model, slot).unwrap_or(0));
+                    expiries.replace(slot, old, new, || first_in(&model, slot).unwrap_or(0));
                     if (old == 0) != (new == 0) {
                         expiries.count_key(slot, new != 0);
                     }

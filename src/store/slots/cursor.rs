@@ -327,7 +327,7 @@ impl KeyCursor<'_> {
         });
         self.change(|entry, hash| {
             let part = |entry: &Entry| {
-                let words = of_value_range(hash, entry.value(), (at, end));
+                let words = of_value_range(hash, entry.value(), at, end);
                 (Cost::of(entry), words.wrapping_add(entry.stamp_hash(hash)), entry.deadlines())
             };
             let before = part(entry);
@@ -504,7 +504,7 @@ impl KeyCursor<'_> {
         let (entry, sums) = table.entry_mut(position);
         let ((old_cost, old_hash, old), (cost, hash, new)) = change(entry, self.hash);
         sums.replace((old_cost.bytes, cost.bytes), (old_hash, hash));
-        table.refile((position, self.hash), (old.first(), new.first()));
+        table.refile(position, self.hash, old.first(), new.first());
         self.note_change(false);
         self.tables.bytes = self.tables.bytes - old_cost.bytes + cost.bytes;
         self.recount((old_cost.bytes.actual, old.key), (cost.bytes.actual, new.key));

@@ -77,7 +77,7 @@ impl SlotTables {
     }
 
     /// Gives the slot lock that has this slot a lease of so many milliseconds, if less than half of that is left.
-    pub fn renew_slot_lock(&mut self, (nonce, slot): (u64, Slot), lease_ms: u64) {
+    pub fn renew_slot_lock(&mut self, nonce: u64, slot: Slot, lease_ms: u64) {
         let is_short = |it: &&SlotLock| it.expiry < self.now_ms(it.keeper) + lease_ms / 2;
         let own =
             self.slot_locks.all.iter().find(|it| it.nonce == nonce && it.slots.contains(slot));

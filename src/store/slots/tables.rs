@@ -322,7 +322,7 @@ impl SlotTables {
         }
         if old.first() != new.first() {
             let first_left = || table_in(&self.pages, slot).map_or(0, Table::first_deadline);
-            self.expiries.replace(slot, (old.first(), new.first()), first_left);
+            self.expiries.replace(slot, old.first(), new.first(), first_left);
         }
     }
 

@@ -142,7 +142,7 @@ impl SlotTables {
                 self.reindex(slot, entry.name(), [Some(later), Some(earlier)]);
                 let table = self.table_mut(slot);
                 *table.entry_mut(position).0 = entry;
-                table.refile((position, hash), (later.first(), earlier.first()));
+                table.refile(position, hash, later.first(), earlier.first());
                 self.refile(slot, is_record, [later, earlier]);
             }
         }

@@ -86,8 +86,10 @@ impl Tournament {
     #[inline]
     pub(super) fn replace<'a>(
         &mut self,
-        (block, hash): (usize, u64),
-        (old, new): (u64, u64),
+        block: usize,
+        hash: u64,
+        old: u64,
+        new: u64,
         entries: impl FnOnce() -> &'a [Entry],
     ) {
         let first = self.of_block(block);
@@ -189,7 +191,7 @@ mod tests {
                     Some(at) => {
                         let old = table.entry(at).unwrap().expiry();
                         table.entry_mut(at).0.restamp(meta);
-                        table.refile((at, name.hash()), (old, meta.expiry));
+                        table.refile(at, name.hash(), old, meta.expiry);
                     }
                     None if is_growing => _ = table.push(name, b"value", meta),
                     None => {}

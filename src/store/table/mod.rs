@@ -346,11 +346,11 @@ impl Table {
     /// The entry at this position, of this hash, had the first deadline `old` and now has `new`; 0 is none. Whoever
     /// changes an entry in place says so.
     #[inline]
-    pub(crate) fn refile(&mut self, (position, hash): (usize, u64), (old, new): (u64, u64)) {
+    pub(crate) fn refile(&mut self, position: usize, hash: u64, old: u64, new: u64) {
         if let Self::Many(many) = self
             && old != new
         {
-            Rc::make_mut(many).refile((position, hash), (old, new));
+            Rc::make_mut(many).refile(position, hash, old, new);
         }
     }
 
@@ -439,7 +439,7 @@ impl Many {
         Rc::make_mut(&mut self.index).push(found_by(hash), hash_at);
         self.entries.push(entry);
         if deadline != 0 {
-            self.refile((position, hash), (0, deadline));
+            self.refile(position, hash, 0, deadline);
         }
     }
 
@@ -457,11 +457,11 @@ impl Many {
         index.maybe_shrink();
         let removed = self.entries.swap_remove(position);
         if !self.deadlines.is_unused() {
-            self.refile((position, hash), (removed.deadlines().first(), 0));
+            self.refile(position, hash, removed.deadlines().first(), 0);
             if let Some((moved, hash)) = self.entries.get(position).zip(last_hash) {
                 let deadline = moved.deadlines().first();
-                self.refile((last, hash), (deadline, 0));
-                self.refile((position, hash), (0, deadline));
+                self.refile(last, hash, deadline, 0);
+                self.refile(position, hash, 0, deadline);
             }
             self.deadlines.maybe_shrink(self.entries.chunks());
         }
@@ -469,9 +469,9 @@ impl Many {
     }
 
     #[inline]
-    fn refile(&mut self, (position, hash): (usize, u64), deadlines: (u64, u64)) {
+    fn refile(&mut self, position: usize, hash: u64, old: u64, new: u64) {
         let block = position / CHUNK;
-        self.deadlines.replace((block, hash), deadlines, || self.entries.chunk(block));
+        self.deadlines.replace(block, hash, old, new, || self.entries.chunk(block));
     }
 
     fn swap_with_last(&mut self, position: usize) {

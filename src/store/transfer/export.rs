@@ -41,7 +41,7 @@ pub struct SlotExport {
 
 impl SlotExport {
     /// `is_final`: whether the slot is frozen. `time`: the slot's own.
-    pub const fn new(slot: Slot, table: Table, (is_final, time): (bool, WallTime)) -> Self {
+    pub const fn new(slot: Slot, table: Table, is_final: bool, time: WallTime) -> Self {
         Self { slot, table, is_final, time, rules: Rules::NEWEST }
     }
 
@@ -53,7 +53,7 @@ impl SlotExport {
 
     /// A table outside any move, for a backup. `None` stands for an empty one.
     pub fn of_table(slot: Slot, table: Option<&Table>) -> Self {
-        Self::new(slot, table.map_or_else(Table::new, Table::clone), (false, WallTime(0)))
+        Self::new(slot, table.map_or_else(Table::new, Table::clone), false, WallTime(0))
     }
 
     /// The slot.
@@ -83,7 +83,7 @@ impl SlotExport {
 
     /// All of it, for the arrival of that name, which has nothing yet.
     pub fn contents(&self, arrival: Index) -> SlotPieces {
-        SlotPieces::new(arrival, 0, (Table::new(), self))
+        SlotPieces::new(arrival, 0, Table::new(), self)
     }
 
     /// What leads from `earlier` to this one, for the arrival of that name, which has `earlier`; its
@@ -94,7 +94,7 @@ impl SlotExport {
     pub fn changes_since(&self, earlier: &Self, arrival: Index, first: u64) -> SlotPieces {
         let (slot, other) = (self.slot, earlier.slot);
         assert!(slot == other, "changes of slot {slot} asked for since an export of slot {other}");
-        SlotPieces::new(arrival, first, (earlier.table.clone(), self))
+        SlotPieces::new(arrival, first, earlier.table.clone(), self)
     }
 }
 
@@ -123,7 +123,7 @@ enum Next {
 }
 
 impl SlotPieces {
-    fn new(arrival: Index, number: u64, (from, to): (Table, &SlotExport)) -> Self {
+    fn new(arrival: Index, number: u64, from: Table, to: &SlotExport) -> Self {
         let SlotExport { slot, table: to, is_final, time, .. } = to.clone();
         let (before, after) = (from.sums().content, to.sums().content);
         let header = Header {

@@ -175,7 +175,7 @@ impl SlotContent {
         for entry in self.lasting().filter(|it| first.is_none_or(|(name, _)| name != it.name())) {
             restored.put(entry.name(), |new| *new = with_version(entry, version));
         }
-        SlotExport::new(self.slot, restored.table, (false, WallTime(0)))
+        SlotExport::new(self.slot, restored.table, false, WallTime(0))
     }
 
     fn keys_in(&self, database: u8) -> impl Iterator<Item = &Entry> {
@@ -197,7 +197,7 @@ impl SlotContent {
         write(entry);
         sums.replace(Default::default(), (before, entry.content_hash()));
         let new = entry.deadlines().first();
-        self.table.refile((position, name.hash()), (old, new));
+        self.table.refile(position, name.hash(), old, new);
     }
 
     fn remove(&mut self, name: Name<'_>) {

@@ -106,11 +106,11 @@ impl<'a> WholeRound<'a> {
                         writer.collection(name.key, &small, date)?;
                     }
                     Form::FirstPart(kind) => {
-                        if write_parts(writer, (name.key, date), (kind, parts), ahead_ms)? {
+                        if write_parts(writer, name.key, date, kind, parts, ahead_ms)? {
                             disputed(name.key);
                         }
                     }
-                    Form::FirstBlocks => write_blocks(writer, (name.key, date), parts)?,
+                    Form::FirstBlocks => write_blocks(writer, name.key, date, parts)?,
                     Form::NextPart(_) | Form::NextBlocks => {}
                 }
             }
@@ -157,7 +157,8 @@ fn visit_further(
 /// Writes a long string.
 fn write_blocks(
     writer: &mut Writer<impl Write>,
-    (key, expiry_ms): (&[u8], Option<i64>),
+    key: &[u8],
+    expiry_ms: Option<i64>,
     parts: Parts<'_>,
 ) -> io::Result<()> {
     let (mut length, mut written) = (0, 0);

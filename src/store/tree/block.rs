@@ -225,7 +225,7 @@ impl Block {
         let mut reach = 0;
         for (at, item) in items.enumerate() {
             reach += item.size();
-            set_span(bytes, at + 1, (reach, item.name.len()));
+            set_span(bytes, at + 1, reach, item.name.len());
             header.set_order(bytes, at, item.order);
             let start = bytes.len() - reach;
             item.write(&mut bytes[start..][..item.size()]);
@@ -251,8 +251,8 @@ impl Block {
         bytes.copy_within(span_start(at + 1)..old.order_start(at), span_start(at + 2));
         new.write(bytes);
         new.set_order(bytes, at, item.order);
-        set_span(bytes, at + 1, (span(bytes, at).0, item.name.len()));
-        item.write(resize_item(bytes, (at, new.len), item.size()));
+        set_span(bytes, at + 1, span(bytes, at).0, item.name.len());
+        item.write(resize_item(bytes, at, new.len, item.size()));
         true
     }
 
@@ -276,7 +276,7 @@ impl Block {
     /// Replaces the item at `at` by one of the same key. One of the same size moves nothing.
     pub(super) fn replace(&mut self, at: usize, item: Item<'_>) {
         let (len, size) = (self.len(), self.size_with(at, item));
-        item.write(resize_item(self.reserve(size), (at, len), item.size()));
+        item.write(resize_item(self.reserve(size), at, len, item.size()));
         self.maybe_shrink();
     }
 
@@ -285,7 +285,7 @@ impl Block {
         let old @ Header { len, next, .. } = self.header();
         let new = Header { len: len - 1, next: next - usize::from(at < next), ..old };
         let bytes = self.bytes_mut();
-        resize_item(bytes, (at, len), 0);
+        resize_item(bytes, at, len, 0);
         bytes.copy_within(span_start(at + 2)..old.order_start(at), span_start(at + 1));
         if at < new.len {
             bytes.copy_within(old.order_start(at + 1)..old.order_start(len), new.order_start(at));
@@ -462,14 +462,14 @@ fn span(bytes: &[u8], number: usize) -> (usize, usize) {
 }
 
 #[inline]
-fn set_span(bytes: &mut [u8], number: usize, (reach, name_size): (usize, usize)) {
+fn set_span(bytes: &mut [u8], number: usize, reach: usize, name_size: usize) {
     let span = narrow(reach) | narrow(name_size) << 16;
     bytes[span_start(number)..][..SPAN_BYTES].copy_from_slice(&span.to_le_bytes());
 }
 
 /// Gives item `at` of `len` this size by moving the later ones, and returns its place. The block has the room.
 #[inline]
-fn resize_item(bytes: &mut [u8], (at, len): (usize, usize), size: usize) -> &mut [u8] {
+fn resize_item(bytes: &mut [u8], at: usize, len: usize, size: usize) -> &mut [u8] {
     let [end, old_start, last] = [at, at + 1, len].map(|it| bytes.len() - span(bytes, it).0);
     let start = end - size;
     if start != old_start {

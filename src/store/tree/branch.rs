@@ -173,7 +173,7 @@ impl Branch {
 
     /// The child with the item of `rank` among `count`, and its rank there. Counts from the nearer end.
     #[inline]
-    pub(super) fn child_at(&self, (mut rank, mut count): (usize, usize)) -> (usize, usize) {
+    pub(super) fn child_at(&self, mut rank: usize, mut count: usize) -> (usize, usize) {
         if rank < count / 2 {
             let mut at = 0;
             while rank >= self.counts[at] {

@@ -230,7 +230,7 @@ impl Tree {
                 Node::Leaf(leaf) => return (leaf, rank - offset..rank - offset + count),
                 Node::Branch(branch) => {
                     let at;
-                    (at, offset) = branch.child_at((offset, count));
+                    (at, offset) = branch.child_at(offset, count);
                     (node, count) = (branch.node(at), branch.count(at));
                 }
             }
@@ -242,7 +242,7 @@ impl Tree {
         let root = self.root.as_ref().filter(|_| rank < self.len);
         std::iter::successors(root.map(|root| (root, rank, self.len)), |&(node, rank, count)| {
             let Node::Branch(branch) = node else { return None };
-            let (at, rank) = branch.child_at((rank, count));
+            let (at, rank) = branch.child_at(rank, count);
             Some((branch.node(at), rank, branch.count(at)))
         })
     }
@@ -308,7 +308,7 @@ impl Node {
                 let branch = Rc::make_mut(branch);
                 let (at, target) = match target {
                     Target::Rank(rank) => {
-                        let (at, rank) = branch.child_at((rank, count));
+                        let (at, rank) = branch.child_at(rank, count);
                         (at, Target::Rank(rank))
                     }
                     Target::Key(key) => (branch.child_for(key), target),

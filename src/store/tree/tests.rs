@@ -91,7 +91,8 @@ fn remove(tree: &mut Tree, model: &mut Model, rank: usize, by_key: bool) {
 /// Returns the greatest depth.
 fn fill_and_empty(
     seed: u64,
-    (steps, sizes): (u64, &[usize]),
+    steps: u64,
+    sizes: &[usize],
     key: impl Fn(u64, &mut fastrand::Rng) -> (u64, Vec<u8>),
 ) -> usize {
     println!("seed {seed}");
@@ -125,7 +126,7 @@ fn fill_and_empty(
 fn orders_of_every_width_and_shift_are_kept() {
     for bits in [1, 7, 8, 9, 16, 23, 32, 40, 47, 56, 63, 64] {
         for shift in [0, (64 - bits) / 2, 64 - bits] {
-            fill_and_empty(bits * 100 + shift, (600, &[0, 3, 30]), |_, rng| {
+            fill_and_empty(bits * 100 + shift, 600, &[0, 3, 30], |_, rng| {
                 let order = rng.u64(..) >> (64 - bits) << shift;
                 (if bits % 2 == 0 { order } else { !order }, vec![rng.u8(..); rng.usize(..3)])
             });
@@ -135,7 +136,7 @@ fn orders_of_every_width_and_shift_are_kept() {
 
 #[test]
 fn orders_at_the_ends_of_their_range_share_leaves_with_all_others() {
-    fill_and_empty(1, (3_000, &[0, 20]), |_, rng| {
+    fill_and_empty(1, 3_000, &[0, 20], |_, rng| {
         let ends = [0, 1, 1 << 63, u64::MAX - 1, u64::MAX, rng.u64(..) >> rng.u32(..64)];
         (ends[rng.usize(..ends.len())], vec![rng.u8(..); rng.usize(..3)])
     });
@@ -144,7 +145,7 @@ fn orders_at_the_ends_of_their_range_share_leaves_with_all_others() {
 #[test]
 fn labels_grow_at_both_ends_and_in_the_middle() {
     for (seed, sizes) in [(1, &[0][..]), (2, &[8]), (3, &[0, 8, 300])] {
-        fill_and_empty(seed, (4_000, sizes), |step, rng| {
+        fill_and_empty(seed, 4_000, sizes, |step, rng| {
             let order = match rng.u16(..200) {
                 0 => (1 << 63) + rng.u64(..=step << 20),
                 1..100 => (1 << 63) + (step << 20),
@@ -158,7 +159,7 @@ fn labels_grow_at_both_ends_and_in_the_middle() {
 #[test]
 fn equal_orders_are_sorted_by_short_and_long_names_in_a_deep_tree() {
     for (seed, order) in [(1, 0), (2, u64::MAX)] {
-        let depth = fill_and_empty(seed, (6_000, &[5, 700, 1_500]), |_, rng| {
+        let depth = fill_and_empty(seed, 6_000, &[5, 700, 1_500], |_, rng| {
             let prefix = vec![b'n'; [0, 19, 20, 21, 22, 300][rng.usize(..6)]];
             (order, [prefix, rng.u32(..3_000).to_string().into_bytes()].concat())
         });
@@ -171,7 +172,7 @@ fn items_change_between_blocks_and_leaves_of_their_own() {
     let fits = ITEM_BYTES_MAX - 1;
     let sizes = [0, 0, 9, 9, 9, 255, 256, fits / 2, fits - 1, fits, fits + 1, 70_000];
     for (seed, keys) in [(1, 2), (2, 30), (3, 250)] {
-        fill_and_empty(seed, (1_500, &sizes), |_, rng| {
+        fill_and_empty(seed, 1_500, &sizes, |_, rng| {
             let number = rng.u8(..keys);
             (u64::from(number / 3) << 50, vec![number])
         });

@@ -32,7 +32,7 @@ pub(super) struct Conflicts {
 
 impl Conflicts {
     /// Records that a slot has answered `Busy` or `Draining`, because of a lock in the slot `contested`.
-    pub(super) fn meet(&mut self, (slot, contested): (Slot, Slot), answer: &[u8], now: Time) {
+    pub(super) fn meet(&mut self, slot: Slot, contested: Slot, answer: &[u8], now: Time) {
         if self.met.is_empty() {
             self.contested = contested;
         }

@@ -12,7 +12,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let wanted = Answer::wanted_slot(answer).filter(|_| self.grouping.is_some());
         let contested = wanted.unwrap_or(slot);
         host.note(Event::Met(contested));
-        self.conflicts.meet((slot, contested), answer, host.now());
+        self.conflicts.meet(slot, contested, answer, host.now());
     }
 
     /// Waits for the locks that the round has met, the first of them in `slot`.

@@ -163,20 +163,15 @@ impl RequestBuilder {
         out: &mut Vec<u8>,
     ) {
         let data = Field::bytes(&self.buffer[self.headroom..]);
-        let fields = write_fields(
-            (request, group),
-            (session, lowest_awaited),
-            self.atomic,
-            &self.rows,
-            data,
-        );
+        let fields =
+            write_fields(request, group, (session, lowest_awaited), self.atomic, &self.rows, data);
         self.append(FrameKind::Write, &fields, out);
     }
 
     /// Appends a `Read` frame of the commands to `out`. They stay, to be sent again or cleared.
     pub fn encode_read(&self, request: u64, group: GroupId, out: &mut Vec<u8>) {
         let data = Field::bytes(&self.buffer[self.headroom..]);
-        self.append(FrameKind::Read, &read_fields((request, group), &self.rows, data), out);
+        self.append(FrameKind::Read, &read_fields(request, group, &self.rows, data), out);
     }
 
     /// Turns the commands into a frame where they are, and is empty again: a `Write` of a session with its lowest
@@ -186,19 +181,20 @@ impl RequestBuilder {
     /// If the frame is larger than `holds` expects: a bug of ours.
     pub fn seal(
         &mut self,
-        route: (u64, GroupId),
+        request: u64,
+        group: GroupId,
         session: Option<(SessionId, Sequence)>,
         spare: SealedRequest,
     ) -> SealedRequest {
         let data = Field::Vector { count: self.data_len(), bytes: &[] };
         let kind = if let Some(session) = session {
             write_prefix(
-                &write_fields(route, session, self.atomic, &self.rows, data),
+                &write_fields(request, group, session, self.atomic, &self.rows, data),
                 &mut self.prefix,
             );
             FrameKind::Write
         } else {
-            write_prefix(&read_fields(route, &self.rows, data), &mut self.prefix);
+            write_prefix(&read_fields(request, group, &self.rows, data), &mut self.prefix);
             FrameKind::Read
         };
         if self.prefix.len() > self.headroom {
@@ -241,7 +237,8 @@ impl RequestBuilder {
 
 #[inline]
 const fn write_fields<'a>(
-    (request, group): (u64, GroupId),
+    request: u64,
+    group: GroupId,
     (session, lowest_awaited): (SessionId, Sequence),
     atomic: bool,
     rows: &'a [Row],
@@ -260,7 +257,8 @@ const fn write_fields<'a>(
 
 #[inline]
 const fn read_fields<'a>(
-    (request, group): (u64, GroupId),
+    request: u64,
+    group: GroupId,
     rows: &'a [Row],
     data: Field<'a>,
 ) -> [Field<'a>; 4] {
@@ -327,7 +325,7 @@ mod tests {
                     expected: none,
                 });
             }
-            builder.seal((1, GroupId(1)), None, SealedRequest::default()).buffer.len()
+            builder.seal(1, GroupId(1), None, SealedRequest::default()).buffer.len()
         };
         assert!(seal(10_000) > 200_000);
         let sizes: Vec<_> = (0..12).map(|_| seal(1)).collect();

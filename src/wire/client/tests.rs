@@ -428,7 +428,7 @@ fn a_frame_sealed_in_place_has_the_bytes_of_one_that_is_encoded() {
             Some((session, lowest)) => whole.encode_write(request, group, session, lowest, out),
             None => whole.encode_read(request, group, out),
         });
-        spare = builder.seal((request, group), session, spare);
+        spare = builder.seal(request, group, session, spare);
         spare.add_checksums();
         assert_eq!(spare.bytes(), &expected[..], "frame {request}");
     }

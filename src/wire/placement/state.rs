@@ -25,7 +25,8 @@ pub fn encode_master(master: &Master) -> Vec<u8> {
         master.next_group(),
         master.users(),
         master.recovered(),
-        (master.policy(), master.catalogue()),
+        master.policy(),
+        master.catalogue(),
     )
 }
 
@@ -43,7 +44,8 @@ pub(super) fn encode_master_parts<'a>(
     GroupId(next_group): GroupId,
     users: &UserTable,
     recovered: Option<&[GroupId]>,
-    (policy, catalogue): (&Policy, &Catalogue),
+    policy: &Policy,
+    catalogue: &Catalogue,
 ) -> Vec<u8> {
     let mut body = Body::new();
     let map = Some(map_built(map, &mut body));

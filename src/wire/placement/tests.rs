@@ -158,7 +158,8 @@ fn encoded(master: &Master) -> Vec<u8> {
         *next_group,
         users,
         recovered.as_deref(),
-        (policy, catalogue),
+        policy,
+        catalogue,
     )
 }
 

@@ -69,7 +69,8 @@ impl Commit {
     pub(crate) fn begin(
         mut attempt: Attempt,
         writes: bool,
-        (now, wall): (Time, WallTime),
+        now: Time,
+        wall: WallTime,
         patience: Micros,
     ) -> Self {
         let releases = attempt.releases().map(|call| (call.slot, call)).collect();

@@ -42,7 +42,7 @@ fn commit(key: &str, wants_writes: bool, script: &[(&str, Told)]) -> Verdict {
         ],
     );
     attempt.queue(call_of(["SET", key, "1"]));
-    let mut commit = Commit::begin(attempt, wants_writes, (Time(0), WallTime(0)), PATIENCE);
+    let mut commit = Commit::begin(attempt, wants_writes, Time(0), WallTime(0), PATIENCE);
     play(&mut commit, script);
     commit.finish()
 }
@@ -66,7 +66,7 @@ fn nothing_is_locked_while_a_group_that_was_not_read_is_down() {
     for key in ["a", "b", "c"] {
         attempt.queue(call_of(["SET", key, "1"]));
     }
-    let mut commit = Commit::begin(attempt, true, (Time(0), WallTime(0)), PATIENCE);
+    let mut commit = Commit::begin(attempt, true, Time(0), WallTime(0), PATIENCE);
     let calls = commit.round().unwrap().calls;
     let [primary, healthy, down] = [0, 1, 2].map(|at| calls[at].slot);
     let answer =

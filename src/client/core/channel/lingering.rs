@@ -54,7 +54,7 @@ impl Channel {
             let (mut staged, spare) = (Staged::default(), SealedRequest::default());
             staged.push(sequence, &commands[offset].fields()[0], caller);
             let frame =
-                staged.builder.seal((request, self.group), Some((session, lowest_awaited)), spare);
+                staged.builder.seal(request, self.group, Some((session, lowest_awaited)), spare);
             let own = Batch {
                 request,
                 identity: Some((session, sequence)),

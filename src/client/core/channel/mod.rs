@@ -365,7 +365,7 @@ impl Channel {
     ) {
         let (request, spare) =
             (shared.take_request(), shared.spare_frames.pop().unwrap_or_default());
-        let frame = staged.builder.seal((request, self.group), session, spare);
+        let frame = staged.builder.seal(request, self.group, session, spare);
         let identity = session.map(|(session, _)| (session, staged.first_sequence));
         let spare = shared.spare_callers.pop().unwrap_or_default();
         let callers = std::mem::replace(&mut staged.callers, spare);

@@ -210,7 +210,7 @@ impl Channel {
         for (at, ((caller, evidence), (row, value))) in
             batch.callers.iter().zip(evidence).zip(reply.answers()).enumerate()
         {
-            let verdict = verdicts.judge((row, value), caller);
+            let verdict = verdicts.judge(row, value, caller);
             again |= verdict.is_again();
             let place = Place { group: self.group, index: row.index, position: row.position };
             let evidence = Evidence { place, ..evidence };
@@ -218,12 +218,12 @@ impl Channel {
             offset = range.end;
             if (is_step(caller.ticket) || may_be_long(row, value))
                 && let Some(step) =
-                    step_of((&batch, &mut commands), at, &verdict, (row, value, evidence))
+                    step_of(&batch, &mut commands, at, &verdict, row, value, evidence)
             {
                 shared.completions.steps.push(step);
                 continue;
             }
-            settle_answer(caller.ticket, evidence, &verdict, (row.number, value, range), shared);
+            settle_answer(caller.ticket, evidence, &verdict, row.number, value, range, shared);
         }
         if again {
             self.send_back(&batch, reply, shared);
@@ -246,7 +246,7 @@ impl Channel {
         for mut stray in strays {
             // Those of an atomic batch are alike.
             let (row, value) = rows.nth(stray.len() - 1).expect("one for each command");
-            let Verdict::Again(no_effect) = verdicts.judge((row, value), &stray.caller) else {
+            let Verdict::Again(no_effect) = verdicts.judge(row, value, &stray.caller) else {
                 continue;
             };
             let is_put_off = matches!(row.status, Status::WindowExceeded | Status::ReplyFull);
@@ -254,7 +254,7 @@ impl Channel {
                 brought = Some(BTreeSet::new());
             }
             if brought.as_mut().is_none_or(|brought| shared.sources.supply(&mut stray, brought)) {
-                no_effect.submit_anew(stray, (self.position, value), shared);
+                no_effect.submit_anew(stray, self.position, value, shared);
             } else {
                 let outcome = Outcome::Rejected(Rejection::Malformed);
                 shared.completions.failed(stray.caller.ticket, outcome, Evidence::default());
@@ -388,14 +388,16 @@ fn settle_answer(
     ticket: u64,
     evidence: Evidence,
     verdict: &Verdict,
-    (number, value, range): (i64, &[u8], Range<usize>),
+    number: i64,
+    value: &[u8],
+    range: Range<usize>,
     shared: &mut Shared,
 ) {
     match *verdict {
         Verdict::Applied(effect) => {
             shared.completions.applied(ticket, (effect, number), evidence, range);
         }
-        Verdict::Waiting => shared.hold((ticket, number), evidence, (value, range)),
+        Verdict::Waiting => shared.hold((ticket, number), evidence, value, range),
         Verdict::Rejected(rejection) => {
             shared.completions.failed(ticket, Outcome::Rejected(rejection), evidence);
         }

@@ -20,10 +20,13 @@ pub(super) fn may_be_long(row: Answer, value: &[u8]) -> bool {
 /// were read.
 #[cold]
 pub(super) fn step_of(
-    (batch, commands): (&Batch, &mut Vec<Stray>),
+    batch: &Batch,
+    commands: &mut Vec<Stray>,
     at: usize,
     verdict: &Verdict,
-    (row, value, evidence): (Answer, &[u8], Evidence),
+    row: Answer,
+    value: &[u8],
+    evidence: Evidence,
 ) -> Option<Step> {
     let ticket = batch.callers[at].ticket;
     let applied = |effect| {

@@ -46,7 +46,7 @@ impl<'a> Verdicts<'a> {
     }
 
     #[inline]
-    pub(super) fn judge(&mut self, (row, value): (Answer, &[u8]), caller: &Caller) -> Verdict {
+    pub(super) fn judge(&mut self, row: Answer, value: &[u8], caller: &Caller) -> Verdict {
         let is_behind_lock =
             self.locked_stream == Some(caller.stream) && row.status != Status::WrongSlot;
         if self.is_stopped && caller.follows || is_behind_lock {
@@ -89,12 +89,7 @@ impl Verdict {
 
 impl NoEffect {
     /// Has the command routed anew. `asked`: the position of the channel that sent it, and `value` that of the answer.
-    pub(super) fn submit_anew(
-        self,
-        stray: Stray,
-        (asked, value): (usize, &[u8]),
-        shared: &mut Shared,
-    ) {
+    pub(super) fn submit_anew(self, stray: Stray, asked: usize, value: &[u8], shared: &mut Shared) {
         match self.elsewhere {
             Some(named) => {
                 shared.misplaced.push(Misplaced { stray, asked, named, wanted: value.to_vec() });

@@ -47,7 +47,7 @@ impl Core {
         let place = self.queued.places.get_mut(&id).expect("it is open");
         place.renew_at = None;
         let (slot, call) = (place.slot, Verb::Queue.call(&[&place.name, &place.wanted]));
-        self.send_step(id, (slot, false), &call);
+        self.send_step(id, slot, false, &call);
     }
 
     /// A call of `QUEUE` has its outcome.
@@ -111,7 +111,7 @@ impl Core {
     }
 
     fn leave_queue(&mut self, name: [u8; 8], slot: Slot) {
-        self.send_step(UNAWAITED, (slot, false), &Verb::Leave.call(&[&name]));
+        self.send_step(UNAWAITED, slot, false, &Verb::Leave.call(&[&name]));
     }
 
     /// Rejects the commands that have waited too long, and renews the places of the others.

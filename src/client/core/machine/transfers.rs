@@ -169,7 +169,7 @@ impl Core {
         let is_staged = self.is_long(call.len());
         if shape == Shape::Call && !is_staged {
             // Only its key is unusual, and that serves for nothing but the slot.
-            self.send_step(ticket, (call.slot, call.reads), &call.buffer);
+            self.send_step(ticket, call.slot, call.reads, &call.buffer);
         } else {
             self.begin_transfer(ticket, (call, shape));
         }
@@ -203,15 +203,15 @@ impl Core {
             self.send_stage(id, call.slot, Stage::Open(call.body.len() as u64));
         } else {
             transfer.phase = Phase::Running(None);
-            self.send_step(id, (call.slot, call.reads), &call.to_vec());
+            self.send_step(id, call.slot, call.reads, &call.to_vec());
         }
     }
 
     fn send_stage(&mut self, id: u64, slot: Slot, stage: Stage<'_>) {
-        self.send_step(id, (slot, matches!(stage, Stage::Get(..))), &stage.to_call());
+        self.send_step(id, slot, matches!(stage, Stage::Get(..)), &stage.to_call());
     }
 
-    pub(super) fn send_step(&mut self, ticket: u64, (slot, reads): (Slot, bool), call: &[u8]) {
+    pub(super) fn send_step(&mut self, ticket: u64, slot: Slot, reads: bool, call: &[u8]) {
         if self.closing {
             let outcome = Outcome::Rejected(Rejection::Closed);
             return self.shared.completions.failed(ticket, outcome, Evidence::default());
@@ -261,11 +261,11 @@ impl Core {
         let slot = transfer.call.slot;
         match std::mem::replace(&mut transfer.phase, Phase::Opening) {
             Phase::Opening => match (step.outcome, Handle::read(&step.value)) {
-                (_, Some(Handle { token, .. })) => self.put_next(id, transfer, (token, 0)),
+                (_, Some(Handle { token, .. })) => self.put_next(id, transfer, token, 0),
                 (outcome, None) => return Some(End::rejected(cause_of(outcome, &step.value))),
             },
             Phase::Putting(token, staged) if step.value.starts_with(b"+") => {
-                self.put_next(id, transfer, (token, staged));
+                self.put_next(id, transfer, token, staged);
             }
             Phase::Putting(token, _) => {
                 self.send_stage(UNAWAITED, slot, Stage::Drop(&token));
@@ -281,7 +281,7 @@ impl Core {
                 return self.take_reply(id, transfer, step);
             }
             Phase::Fetching(handle, result, bytes) => {
-                return self.take_piece(id, transfer, (handle, result, bytes), &step);
+                return self.take_piece(id, transfer, handle, result, bytes, &step);
             }
             phase @ (Phase::Queued(..) | Phase::Pausing(_)) => {
                 unreachable!("no step is in flight in {phase:?}")
@@ -291,7 +291,7 @@ impl Core {
     }
 
     /// Sends the piece behind those that are `staged`, or has the call run.
-    fn put_next(&mut self, id: u64, transfer: &mut Transfer, (token, staged): (Token, usize)) {
+    fn put_next(&mut self, id: u64, transfer: &mut Transfer, token: Token, staged: usize) {
         let call = &mut transfer.call;
         let rest = &call.body()[staged..];
         if rest.is_empty() {
@@ -366,13 +366,19 @@ impl Core {
             }
             transfer.deadline = now + self.shared.options.operation_timeout;
             self.transfers.fetching += length;
-            self.get_next(id, &mut transfer, (handle, result, bytes));
+            self.get_next(id, &mut transfer, handle, result, bytes);
             self.transfers.all.insert(id, transfer);
         }
     }
 
-    fn get_next(&mut self, id: u64, transfer: &mut Transfer, fetched: (Handle, Answered, Vec<u8>)) {
-        let (handle, result, bytes) = fetched;
+    fn get_next(
+        &mut self,
+        id: u64,
+        transfer: &mut Transfer,
+        handle: Handle,
+        result: Answered,
+        bytes: Vec<u8>,
+    ) {
         let piece = self.transfers.piece_of(length_of(handle));
         let get = Stage::Get(&handle.token, bytes.len() as u64, piece as u64);
         self.send_stage(id, transfer.call.slot, get);
@@ -383,7 +389,9 @@ impl Core {
         &mut self,
         id: u64,
         transfer: &mut Transfer,
-        (handle, result, mut bytes): (Handle, Answered, Vec<u8>),
+        handle: Handle,
+        result: Answered,
+        mut bytes: Vec<u8>,
         step: &Step,
     ) -> Option<End> {
         let length = length_of(handle);
@@ -393,7 +401,7 @@ impl Core {
             bytes.extend_from_slice(piece);
             transfer.deadline = self.shared.now + self.shared.options.operation_timeout;
             if bytes.len() < length {
-                self.get_next(id, transfer, (handle, result, bytes));
+                self.get_next(id, transfer, handle, result, bytes);
                 return None;
             }
         }
@@ -438,7 +446,7 @@ impl Core {
         match end {
             End::Replied(replied) => shape.complete(ticket, replied, &mut self.shared.completions),
             End::Failed(outcome, evidence) => {
-                shape.fail(ticket, (outcome, evidence), &mut self.shared.completions);
+                shape.fail(ticket, outcome, evidence, &mut self.shared.completions);
             }
         }
         let newest = self.transfers.newest.take();

@@ -38,8 +38,9 @@ impl Client {
             let mut transaction = Transaction { client: self, attempt: Attempt::default() };
             let returned = body(&mut transaction);
             let attempt = transaction.attempt;
-            let moment = (self.clock.now(), wall_time());
-            let mut commit = Commit::begin(attempt, returned.is_ok(), moment, retries.patience());
+            let (now, wall) = (self.clock.now(), wall_time());
+            let mut commit =
+                Commit::begin(attempt, returned.is_ok(), now, wall, retries.patience());
             // To its end, not only until the reply: between calls nothing would release the held slots.
             self.drive(&mut commit);
             match retries.judge(returned, commit.finish(), self.clock.now()) {

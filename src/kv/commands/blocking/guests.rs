@@ -27,7 +27,7 @@ use super::watchers::{end_lease, is_watcher};
 use crate::calls::Outcome;
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, SYNTAX};
-use crate::calls::keyspace::Keyspace;
+use crate::calls::keyspace::{DatabaseKey, Keyspace};
 use crate::calls::reply::Reply;
 use crate::calls::wait::{Attempt, line_of};
 use crate::planted::{PlantedBug, is_planted};
@@ -78,12 +78,16 @@ pub(super) fn take_seat(
         .ok_or(SYNTAX)?;
     let (line, watcher) = (pop.line(), name_of(id));
     if !reservations::is_taken(space, pop.source)
-        || reservations::is_reserved(space, &watcher, (pop.database, pop.source))
+        || reservations::is_reserved(
+            space,
+            &watcher,
+            DatabaseKey { database: pop.database, key: pop.source },
+        )
     {
         return Ok(None);
     }
     make_room(space, &[line])?;
-    Ok(stand_before(space, name, line, (slot, &watcher)).then_some(line))
+    Ok(stand_before(space, name, line, slot, &watcher).then_some(line))
 }
 
 /// Ends the wait of a guest whose turn has come outside a transaction. Only one that needs no other key can be served.
@@ -104,7 +108,8 @@ pub(super) fn serve_or_dismiss(space: &mut Keyspace<'_>, name: &[u8], guest: Wai
 /// `SERVE`: runs the pop of the client whose wait has this ID, releases its reservation, and serves those behind it in the line.
 pub(crate) fn serve_guests(
     space: &mut Keyspace<'_>,
-    (id, command): (&[u8], &[&[u8]]),
+    id: &[u8],
+    command: &[&[u8]],
     reply: &mut Reply,
 ) -> Outcome {
     let (own, start) = (Pop::read(space, command).ok_or(SYNTAX)?, reply.len());
@@ -183,7 +188,7 @@ impl Serving<'_> {
         }
         self.guests += 1;
         let serial = u32::try_from(self.guests).expect("there are few");
-        let source = source_of(space, (pop.source, pop.line()), serial);
+        let source = source_of(space, pop.source, pop.line(), serial);
         let reply = run(space, &waiter, command)?;
         self.bytes += reply.len();
         if let Some(destination) = pop.destination {

@@ -64,7 +64,8 @@ pub(super) fn stand_before(
     space: &mut Keyspace<'_>,
     name: &[u8],
     line: u64,
-    (slot, other): (Slot, &[u8]),
+    slot: Slot,
+    other: &[u8],
 ) -> bool {
     let score = line_in(space, line).and_then(|line| line.score(&member_of(slot, other)));
     let Some(score) = score else { return false };

@@ -42,7 +42,7 @@ use self::reservations::YOUNGEST;
 pub(super) use self::watchers::{answer_watcher, unwatch, watch};
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, SYNTAX, fixed};
-use crate::calls::keyspace::Keyspace;
+use crate::calls::keyspace::{DatabaseKey, Keyspace};
 use crate::calls::reply::Reply;
 use crate::calls::wait::{Attempt, Wait, line_of};
 use crate::calls::{Outcome, whole};
@@ -75,21 +75,22 @@ pub(super) fn block(
     if let (JOIN, [seat, command @ ..]) = (step, command)
         && space.rules().serves_guests()
     {
-        return join(space, (id, seat), command, reply);
+        return join(space, id, seat, command, reply);
     }
     if id.len() > ID_MAX || !Call::resolve(space, command).blocks(space) {
         return Err(SYNTAX);
     }
     let name = name_of(id);
     let reserved = reservations::enter(space, &name, command);
-    let outcome = take_step(space, (step, &name), command, reply);
+    let outcome = take_step(space, step, &name, command, reply);
     reservations::release(space, &name, reserved);
     outcome
 }
 
 fn take_step(
     space: &mut Keyspace<'_>,
-    (step, name): (&[u8], &[u8]),
+    step: &[u8],
+    name: &[u8],
     command: &[&[u8]],
     reply: &mut Reply,
 ) -> Outcome {
@@ -148,7 +149,8 @@ fn start(space: &mut Keyspace<'_>, name: &[u8], command: &[&[u8]], reply: &mut R
 /// Makes a client a guest, or replies as at a timeout if it has nothing to gain by that.
 fn join(
     space: &mut Keyspace<'_>,
-    (id, seat): (&[u8], &[u8]),
+    id: &[u8],
+    seat: &[u8],
     command: &[&[u8]],
     reply: &mut Reply,
 ) -> Outcome {
@@ -195,13 +197,13 @@ pub(super) fn serve(space: &mut Keyspace<'_>) {
     let (mut serial, before) = (0, space.tables().bytes());
     while let Some((kind, database, key)) = space.created.pop_front() {
         space.within(Slot::of_key(&key), Scope::of(database), |space| {
-            serve_key(space, (kind, &key), before, &mut serial);
+            serve_key(space, kind, &key, before, &mut serial);
         });
     }
 }
 
 /// Serves the waiters of one key while it has elements. `before`: the size of the tables when the call began to serve.
-fn serve_key(space: &mut Keyspace<'_>, (kind, key): (Kind, &[u8]), before: u64, serial: &mut u32) {
+fn serve_key(space: &mut Keyspace<'_>, kind: Kind, key: &[u8], before: u64, serial: &mut u32) {
     let (line, mut rank) = (line_of(kind, space.scope.database, key), 0);
     let bytes_max = space.tables().nominal_bytes() + COPIES_MAX;
     while (kind != Kind::Stream || space.tables().nominal_bytes() < bytes_max)
@@ -212,8 +214,8 @@ fn serve_key(space: &mut Keyspace<'_>, (kind, key): (Kind, &[u8]), before: u64, 
         && let Some((slot, name, waiter)) = waiter_at(space, line, rank)
     {
         *serial += 1;
-        let ready = (space.scope.database, key);
-        let source = returns::source_of(space, (key, line), *serial);
+        let ready = DatabaseKey { database: space.scope.database, key };
+        let source = returns::source_of(space, key, line, *serial);
         space.within(slot, Scope::default(), |space| {
             let has_ended = waiter
                 .is_none_or(|waiter| maybe_serve(space, &name, Waiter { source, ..waiter }, ready));
@@ -228,7 +230,12 @@ fn serve_key(space: &mut Keyspace<'_>, (kind, key): (Kind, &[u8]), before: u64, 
 }
 
 /// Tries to serve a waiter, and returns whether its wait has ended. `ready`: the key that has an element, with its database.
-fn maybe_serve(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, ready: (u8, &[u8])) -> bool {
+fn maybe_serve(
+    space: &mut Keyspace<'_>,
+    name: &[u8],
+    waiter: Waiter,
+    ready: DatabaseKey<'_>,
+) -> bool {
     let mut reply = space.waiter_reply(Vec::new());
     let tried = match waiter.has_lease(space.tables(), space.slot) {
         false => Ok(false),
@@ -245,7 +252,7 @@ fn maybe_serve(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, ready: (u8
     };
     if !matches!(tried, Ok(true)) {
         if matches!(tried, Err(Failure::Locked)) && space.rules().locks_keys() {
-            reservations::reserve(space, (name, YOUNGEST), ready, LockMode::Exclusive);
+            reservations::reserve(space, name, YOUNGEST, ready, LockMode::Exclusive);
         }
         if tried.is_err() {
             // The waiter's renewal waits for the lock, and then tries again.

@@ -9,7 +9,7 @@ use sunstar_store::collection::Kind;
 use sunstar_store::indexes::{KeyLock, LockKind, LockMode};
 use sunstar_store::table::{Entry, Located};
 
-use crate::calls::keyspace::Keyspace;
+use crate::calls::keyspace::{DatabaseKey, Keyspace};
 use crate::calls::named_keys::of_command;
 use crate::locks::conflicts::find;
 use crate::locks::leases::{self, LEASE_MS};
@@ -21,8 +21,9 @@ pub(super) const YOUNGEST: u64 = u64::MAX;
 /// Locks a key of a database for the waiter of this name and rank.
 pub(super) fn reserve(
     space: &mut Keyspace<'_>,
-    (name, rank): (&[u8], u64),
-    (database, key): (u8, &[u8]),
+    name: &[u8],
+    rank: u64,
+    DatabaseKey { database, key }: DatabaseKey<'_>,
     mode: LockMode,
 ) {
     let at = Located::of_key(key);
@@ -31,7 +32,11 @@ pub(super) fn reserve(
 }
 
 /// Whether a key of a database is reserved for the waiter of this name.
-pub(super) fn is_reserved(space: &Keyspace<'_>, name: &[u8], (database, key): (u8, &[u8])) -> bool {
+pub(super) fn is_reserved(
+    space: &Keyspace<'_>,
+    name: &[u8],
+    DatabaseKey { database, key }: DatabaseKey<'_>,
+) -> bool {
     let tables = space.tables();
     tables
         .locks_of(Slot::of_key(key), LockKind::Reserved, owner_of(name))

@@ -77,7 +77,7 @@ pub(super) fn put_back(space: &mut Keyspace<'_>, command: &[&[u8]], waiter: &Wai
                 return true;
             }
             let is_back = match end {
-                Some(end) => return_to_list(space, (key, line), end, elements, source.stamp),
+                Some(end) => return_to_list(space, key, line, end, elements, source.stamp),
                 None => return_to_sorted_set(space, key, elements),
             };
             if is_new && expiry != 0 {
@@ -110,7 +110,8 @@ fn return_to_sorted_set(space: &mut Keyspace<'_>, key: &[u8], pairs: &[&[u8]]) -
 /// lists the returned elements at this end, and those that were popped earlier stay in front.
 fn return_to_list(
     space: &mut Keyspace<'_>,
-    (key, line): (&[u8], u64),
+    key: &[u8],
+    line: u64,
     end: End,
     elements: &[&[u8]],
     stamp: Stamp,
@@ -183,7 +184,8 @@ pub(super) fn texts_of(reply: &[u8]) -> Vec<&[u8]> {
 /// What a waiter for `line` is about to be served from. `serial` counts the waiters that one call serves.
 pub(super) fn source_of(
     space: &Keyspace<'_>,
-    (key, line): (&[u8], u64),
+    key: &[u8],
+    line: u64,
     serial: u32,
 ) -> Option<Source> {
     let returns = space.rules().returns_elements();

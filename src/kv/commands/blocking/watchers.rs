@@ -17,7 +17,7 @@ use super::records::{ID_MAX, place_of};
 use super::reservations;
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED};
-use crate::calls::keyspace::Keyspace;
+use crate::calls::keyspace::{DatabaseKey, Keyspace};
 use crate::calls::reply::Reply;
 use crate::calls::usage::{Role, Usage};
 use crate::calls::wait::{Attempt, line_of};
@@ -39,7 +39,8 @@ struct Watch<'a> {
 /// The call that `is_last` waits for locks, because a transaction may have committed a push before the client's timeout.
 pub(crate) fn watch(
     space: &mut Keyspace<'_>,
-    (id, since): (&[u8], u64),
+    id: &[u8],
+    since: u64,
     is_last: bool,
     command: &[&[u8]],
 ) -> Result<Option<usize>, Failure> {
@@ -72,7 +73,8 @@ pub(crate) fn watch(
 /// Writes the answer to `LOCKS WATCH`, whose client waits for `left_ms` more milliseconds.
 pub(crate) fn answer_watcher(
     space: &Keyspace<'_>,
-    (id, left_ms): (&[u8], u64),
+    id: &[u8],
+    left_ms: u64,
     ready: Option<usize>,
     reply: &mut Reply,
 ) {
@@ -101,7 +103,7 @@ pub(super) fn is_watcher(waiter: &Waiter) -> bool {
 }
 
 /// Wakes a watcher that is first in the line of a key which has been written. It keeps its place, in case its command finds nothing.
-pub(super) fn wake(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, ready: (u8, &[u8])) {
+pub(super) fn wake(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, ready: DatabaseKey<'_>) {
     if reservations::is_reserved(space, name, ready) {
         return;
     }
@@ -111,7 +113,7 @@ pub(super) fn wake(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, ready:
     else {
         return;
     };
-    let mut positions = (0..watch.keys.len()).filter(|&at| watch.keys[at] == ready.1);
+    let mut positions = (0..watch.keys.len()).filter(|&at| watch.keys[at] == ready.key);
     let Some(at) = positions.find(|&at| watch.awaits_any_entry(at) || watch.is_ready(space, at))
     else {
         return;
@@ -175,10 +177,10 @@ impl<'a> Watch<'a> {
     }
 
     fn reserve(&self, space: &mut Keyspace<'_>, name: &[u8], at: usize) {
-        let key = (self.call.scope.database, self.keys[at]);
-        reservations::reserve(space, (name, self.since), key, LockMode::of(!self.takes()));
+        let key = DatabaseKey { database: self.call.scope.database, key: self.keys[at] };
+        reservations::reserve(space, name, self.since, key, LockMode::of(!self.takes()));
         if self.kind != Kind::Stream && space.rules().serves_guests() {
-            let (database, key) = key;
+            let DatabaseKey { database, key } = key;
             let line = line_of(self.kind, database, key);
             let stopped = StoppedLine { line, database, key: key.to_vec() };
             space.state_mut().stopped_lines.insert(stopped);

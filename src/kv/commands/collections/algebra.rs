@@ -63,7 +63,7 @@ pub(super) fn combine(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
     match (query.output, query.kind) {
         (Output::Members, Set) => return elements::members(&result, reply),
         (Output::Members, kind) => {
-            return elements::list(reply, (kind, query.with_scores), count, result.iter());
+            return elements::list(reply, kind, query.with_scores, count, result.iter());
         }
         (Output::Stored, _) => space.store(args[1], result),
         (Output::Count, _) => {}

@@ -78,7 +78,7 @@ pub(super) fn random(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     } else {
         sample(space, count, all.len())?
     };
-    list(reply, (kind, with_values), ranks.len(), ranks.iter().map(|&rank| all.at(rank)))
+    list(reply, kind, with_values, ranks.len(), ranks.iter().map(|&rank| all.at(rank)))
 }
 
 /// Up to `count` different ranks below `len`: the first steps of a Fisher-Yates shuffle.
@@ -106,7 +106,8 @@ pub(super) fn sample(
 /// Replies with the names of `count` elements, alone or paired with their values or scores.
 pub(super) fn list<'a>(
     reply: &mut Reply,
-    (kind, with_values): (Kind, bool),
+    kind: Kind,
+    with_values: bool,
     count: usize,
     mut elements: impl Iterator<Item = Element<'a>>,
 ) -> Outcome {

@@ -46,12 +46,7 @@ pub(super) fn range(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     let query = Query::read(args.id(), &args[2..])?;
     let set = space.look_up_collection(args[1], SortedSet)?;
     let ranks = query.ranks(&set);
-    elements::list(
-        reply,
-        (SortedSet, query.with_scores),
-        ranks.len(),
-        set.walk(ranks, query.reverse),
-    )
+    elements::list(reply, SortedSet, query.with_scores, ranks.len(), set.walk(ranks, query.reverse))
 }
 
 /// `ZRANGESTORE`.

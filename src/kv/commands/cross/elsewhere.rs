@@ -37,7 +37,7 @@ pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     }
     match args.id() {
         _ if sorts_here => combining::run(space, args, reply),
-        _ if has_one_slot => pass_on(space, (args, keys[0]), &args[1..], reply),
+        _ if has_one_slot => pass_on(space, args, keys[0], &args[1..], reply),
         Id::RENAME | Id::RENAMENX | Id::COPY => whole_values::copy(space, args, reply),
         id => taken_apart(id).unwrap_or(combining::run)(space, args, reply),
     }?;
@@ -110,7 +110,8 @@ fn name_of(args: Args<'_>) -> Vec<u8> {
 /// Has the slot of `key` execute the client's command, with the arguments `rest`.
 fn pass_on(
     space: &mut Keyspace<'_>,
-    (args, key): (Args<'_>, &[u8]),
+    args: Args<'_>,
+    key: &[u8],
     rest: &[&[u8]],
     reply: &mut Reply,
 ) -> Outcome {
@@ -233,7 +234,7 @@ fn pop_first<const FIRST: usize>(
     if let Some(count) = FIRST.checked_sub(2) {
         rest[count] = b"1";
     }
-    pass_on(space, (args, key), &rest, reply)
+    pass_on(space, args, key, &rest, reply)
 }
 
 /// Whether a pop goes to this key. A client that has waited passes over a value of another type.

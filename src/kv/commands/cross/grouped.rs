@@ -61,7 +61,8 @@ pub(super) fn refuse_large_reply(space: &mut Keyspace<'_>) -> Failure {
 /// Executes one request of a prepare. `encoded`: the request as it was sent.
 pub(super) fn run_request(
     space: &mut Keyspace<'_>,
-    (call, encoded): (Call<'_>, &[u8]),
+    call: Call<'_>,
+    encoded: &[u8],
     reply: &mut Reply,
 ) -> Outcome {
     let key = match (call.id(), call.args) {
@@ -189,6 +190,6 @@ fn keep_write(space: &mut Keyspace<'_>, ordinal: u32, write: &[u8]) -> Outcome {
     if parts.len() + write.len() > BYTES_MAX {
         return Err(space.stray());
     }
-    Part::write_one((slot, context, ordinal), write, parts);
+    Part::write_one(slot, context, ordinal, write, parts);
     Ok(())
 }

@@ -34,7 +34,8 @@ use crate::planted::{PlantedBug, is_planted};
 pub(crate) fn prepare(
     space: &mut Keyspace<'_>,
     proposal: &Proposal,
-    (requests, extent): (&[u8], Extent),
+    requests: &[u8],
+    extent: Extent,
     reply: &mut Reply,
 ) -> Outcome {
     if matches!(extent, Extent::Range(last) if (space.slot..=last).contains(&proposal.transaction.home))
@@ -42,7 +43,7 @@ pub(crate) fn prepare(
         return Err(MALFORMED);
     }
     let Some(prepared) = admit(space, proposal, extent, reply)? else { return Ok(()) };
-    grant(space, (proposal, prepared), requests, reply)
+    grant(space, proposal, prepared, requests, reply)
 }
 
 /// The record that the transaction is to get. `None` if others have locked whole slots; the answer then says so.
@@ -122,7 +123,8 @@ fn admit_to_range(
 
 fn grant(
     space: &mut Keyspace<'_>,
-    (proposal, mut prepared): (&Proposal, Prepared),
+    proposal: &Proposal,
+    mut prepared: Prepared,
     requests: &[u8],
     reply: &mut Reply,
 ) -> Outcome {
@@ -138,7 +140,7 @@ fn grant(
     let owed = OwedKeys::new(proposal.terms.is_some_and(|it| it.is_shared));
     let try_all = |space: &mut Keyspace<'_>| {
         space.with_working_memory(bytes, |space| {
-            prepared.apply(space, |space| try_out(space, &requests, (owed, false), reply))
+            prepared.apply(space, |space| try_out(space, &requests, owed, false, reply))
         })
     };
     let (tried, mut usage) = space.using(proposal.usage(&prepared), |space| {
@@ -156,7 +158,7 @@ fn grant(
         return proposal.refuse(space, refusal, reply);
     }
     let validity = if has_date { validity } else { validity.apart() };
-    proposal.end_answer(space, (&prepared, validity), reply);
+    proposal.end_answer(space, &prepared, validity, reply);
     space.brings_data = brings_data;
     prepared.writes = tried?;
     fits?;
@@ -189,7 +191,8 @@ fn only_remove(space: &Keyspace<'_>, mut writes: &[u8]) -> bool {
 pub(crate) fn try_out(
     space: &mut Keyspace<'_>,
     requests: &[&[u8]],
-    (mut owed, is_final): (OwedKeys, bool),
+    mut owed: OwedKeys,
+    is_final: bool,
     receipt: &mut Reply,
 ) -> Result<Vec<u8>, Failure> {
     let (mut writes, mut written, mut buffer) = (Vec::new(), 0, Vec::new());
@@ -219,7 +222,7 @@ pub(crate) fn try_out(
             reply.ok();
             Ok(())
         } else if is_grouped {
-            owed.guard(space, |space| grouped::run_request(space, (call, request), &mut reply))
+            owed.guard(space, |space| grouped::run_request(space, call, request, &mut reply))
         } else {
             owed.guard(space, |space| transfers::run(space, call, &mut reply))
         };

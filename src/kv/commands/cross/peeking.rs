@@ -109,7 +109,7 @@ pub(crate) fn age(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Reply) -
     let last = space.within(slot, call.scope, |space| {
         let change_of = |key| match space.entry(key) {
             Some(entry) if space.hidden_fields(key, entry) > 0 => origin.place.index,
-            entry => last_change(space.tables(), (origin, slot), entry),
+            entry => last_change(space.tables(), origin, slot, entry),
         };
         call.keys().map(change_of).max().unwrap_or(index_of(origin, space.tables().upheaval()))
     });
@@ -124,7 +124,8 @@ pub(crate) fn age(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Reply) -
 #[inline]
 pub(crate) fn age_of_get(
     state: &State,
-    (origin, slot): (Origin, Slot),
+    origin: Origin,
+    slot: Slot,
     call: &[u8],
 ) -> Option<Vec<u8>> {
     let mut rest = split_aged(call)?.strip_prefix(b"\x03\0\0\0GET")?;
@@ -142,7 +143,7 @@ pub(crate) fn age_of_get(
     tables.touch(at, name);
     state.lookups.update(|it| it.and(entry.is_some()));
     let mut bytes = Vec::with_capacity(24 + value.map_or(0, <[u8]>::len));
-    Answer::begin_stamped(last_change(tables, (origin, slot), entry).0, &mut bytes);
+    Answer::begin_stamped(last_change(tables, origin, slot, entry).0, &mut bytes);
     let mut writer = Writer::new(&mut bytes, Protocol::Resp3);
     match value {
         Some(value) => writer.bulk(value),
@@ -152,11 +153,7 @@ pub(crate) fn age_of_get(
 }
 
 /// The last entry that may have changed a key of this slot, which has this entry or none.
-fn last_change(
-    tables: &SlotTables,
-    (origin, slot): (Origin, Slot),
-    entry: Option<&Entry>,
-) -> Index {
+fn last_change(tables: &SlotTables, origin: Origin, slot: Slot, entry: Option<&Entry>) -> Index {
     let version = entry.map_or_else(|| tables.last_removal(slot), |it| it.meta().version);
     index_of(origin, version).max(index_of(origin, tables.upheaval()))
 }

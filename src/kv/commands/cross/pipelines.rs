@@ -28,8 +28,10 @@ const LAPSED: Failure = fixed(
 /// the two, so such a key is refused in a slot that has such a client.
 pub(crate) fn take(
     space: &mut Keyspace<'_>,
-    (nonce, ticket): (u64, u64),
-    (mut keys, recurring): (Vec<KeyLock>, &[KeyLock]),
+    nonce: u64,
+    ticket: u64,
+    mut keys: Vec<KeyLock>,
+    recurring: &[KeyLock],
     reply: &mut Reply,
 ) {
     let (keeper, tables) = (space.slot, space.tables_mut());
@@ -80,7 +82,7 @@ fn enter_lock(space: &mut Keyspace<'_>, nonce: u64) -> bool {
     let Some(lock) = leases::owned(tables, slot, LockKind::Pipeline, nonce) else {
         let has_slot_lock = tables.enter_slot_lock(nonce, slot);
         if has_slot_lock && space.is_in_entry() {
-            space.tables_mut().renew_slot_lock((nonce, slot), LEASE_MS);
+            space.tables_mut().renew_slot_lock(nonce, slot, LEASE_MS);
         }
         return has_slot_lock;
     };
@@ -105,7 +107,7 @@ pub(crate) fn find_earlier(space: &Keyspace<'_>, known: &[u8]) -> Result<Option<
         let found: Vec<_> = all.flat_map(|(nonce, _)| nonce.to_le_bytes()).collect();
         return Ok((!found.is_empty()).then(|| Answer::Claims(&found).to_bytes()));
     }
-    let wait_for = |lock: &Lock| space.meet(Conflict::of((lock, lock.keys[0].exclusive())));
+    let wait_for = |lock: &Lock| space.meet(Conflict::of(lock, lock.keys[0].exclusive()));
     let earlier = all.find(|(nonce, _)| known.as_chunks().0.contains(&nonce.to_le_bytes()));
     earlier.map_or(Ok(None), |(_, lock)| Err(lock.map_or(Failure::Locked, wait_for)))
 }

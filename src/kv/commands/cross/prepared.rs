@@ -65,18 +65,26 @@ pub(crate) struct Part<'a> {
 
 impl<'a> Part<'a> {
     pub(crate) fn write(self, out: &mut Vec<u8>) {
-        Self::write_head((self.slot, self.context, self.ordinal), self.writes.len(), out);
+        Self::write_head(self.slot, self.context, self.ordinal, self.writes.len(), out);
         out.extend_from_slice(self.writes);
     }
 
     /// Appends a part that has a single write.
-    pub(crate) fn write_one(head: (Slot, ExecutionContext, u32), write: &[u8], out: &mut Vec<u8>) {
-        Self::write_head(head, size_of::<u32>() + write.len(), out);
+    pub(crate) fn write_one(
+        slot: Slot,
+        context: ExecutionContext,
+        ordinal: u32,
+        write: &[u8],
+        out: &mut Vec<u8>,
+    ) {
+        Self::write_head(slot, context, ordinal, size_of::<u32>() + write.len(), out);
         push_argument(out, write);
     }
 
     fn write_head(
-        (slot, context, ordinal): (Slot, ExecutionContext, u32),
+        slot: Slot,
+        context: ExecutionContext,
+        ordinal: u32,
         bytes: usize,
         out: &mut Vec<u8>,
     ) {
@@ -112,7 +120,7 @@ impl ExecutionContext {
 
     /// The context of a rehearsal in a slot whose time is `date_ahead_ms` behind the date. `seed` must be
     /// random and the slot's own. Groups of any cluster version then draw well from it.
-    pub(crate) const fn at(date: u64, date_ahead_ms: i64, (seed, string_max): (u64, u64)) -> Self {
+    pub(crate) const fn at(date: u64, date_ahead_ms: i64, seed: u64, string_max: u64) -> Self {
         // The index 0 is reserved for a record that has no context yet.
         let place = Place { index: Index(seed | 1), position: 0 };
         Self {

@@ -48,7 +48,8 @@ pub(crate) struct Work<'a> {
 /// `TRY` and `TRYHOLD`: runs the call, and commits it if the receipts answer all its requests.
 pub(crate) fn attempt(
     space: &mut Keyspace<'_>,
-    (mut proposal, locks_primary): (Proposal, bool),
+    mut proposal: Proposal,
+    locks_primary: bool,
     work: Work<'_>,
     reply: &mut Reply,
 ) -> Outcome {
@@ -67,7 +68,7 @@ pub(crate) fn attempt(
     let start = space.state_mut().savepoint();
     prepared.remove(space);
     let mut savepoint = space.state_mut().savepoint();
-    let mut run = Run::of(space, (&proposal, &prepared), opened);
+    let mut run = Run::of(space, &proposal, &prepared, opened);
     let validity = run.validity(space, &proposal);
     if let Some(date) =
         run.later_date(space, &prepared, validity).filter(|_| proposal.terms.is_some())
@@ -76,7 +77,7 @@ pub(crate) fn attempt(
         space.roll_back(savepoint);
         savepoint = space.state_mut().savepoint();
         prepared.context.set_date(date);
-        run = Run::of(space, (&proposal, &prepared), work.open(space)?);
+        run = Run::of(space, &proposal, &prepared, work.open(space)?);
     }
     let Run { outcome, reply: response, remote, usage, is_too_large } = run;
     if remote.needs_ranges {
@@ -95,7 +96,7 @@ pub(crate) fn attempt(
         return outcome;
     }
     if needs.is_empty() {
-        return commit(space, (&proposal.transaction, &remote), outcome.map(|()| response), reply);
+        return commit(space, &proposal.transaction, &remote, outcome.map(|()| response), reply);
     }
     space.roll_back(savepoint);
     if locks_primary {
@@ -103,7 +104,7 @@ pub(crate) fn attempt(
         space.exempt_record();
     }
     proposal.begin_answer(&Answer::Needs(fence, needs), reply);
-    proposal.end_answer(space, (&prepared, validity), reply);
+    proposal.end_answer(space, &prepared, validity, reply);
     Ok(())
 }
 
@@ -127,7 +128,8 @@ impl<'a> Work<'a> {
 impl Run {
     fn of(
         space: &mut Keyspace<'_>,
-        (proposal, prepared): (&Proposal, &Prepared),
+        proposal: &Proposal,
+        prepared: &Prepared,
         (remote, call): (Box<Remote>, &[&[u8]]),
     ) -> Self {
         let mut reply = space.outer_reply(Vec::new());
@@ -180,7 +182,8 @@ impl Run {
 /// Commits the transaction: the call's effect here stands, and the other slots must follow.
 fn commit(
     space: &mut Keyspace<'_>,
-    (transaction, remote): (&Transaction, &Remote),
+    transaction: &Transaction,
+    remote: &Remote,
     outcome: Result<Reply, Failure>,
     reply: &mut Reply,
 ) -> Outcome {
@@ -218,7 +221,7 @@ pub(crate) fn run_call(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Rep
         Some(Envelope::Serve(id, pop @ [_, ..]))
             if space.remote.is_some() && space.rules().serves_guests() =>
         {
-            serve_guests(space, (id, pop), reply)
+            serve_guests(space, id, pop, reply)
         }
         _ => space.call(call, reply),
     }

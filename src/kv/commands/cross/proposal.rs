@@ -177,7 +177,8 @@ impl Proposal {
     pub(crate) fn end_answer(
         &self,
         space: &Keyspace<'_>,
-        (prepared, validity): (&Prepared, Validity),
+        prepared: &Prepared,
+        validity: Validity,
         reply: &mut Reply,
     ) {
         if self.terms.is_some() {

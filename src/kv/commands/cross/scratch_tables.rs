@@ -22,12 +22,7 @@ pub(super) fn run_on<T>(
     state: &mut State,
     work: impl FnOnce(&mut Keyspace<'_>) -> T,
 ) -> T {
-    let mut copies = Keyspace::write(
-        state,
-        space.base_dispatcher,
-        Slot::default(),
-        (space.origin, space.limits, space.room),
-    );
+    let mut copies = Keyspace::write(state, space.base_dispatcher, Slot::default(), space.bounds());
     copies.scope = Scope { is_across: true, ..space.scope };
     (copies.owner, copies.is_scripted) = (space.owner, space.is_scripted);
     copies.working_bytes = size(space.used_bytes());

@@ -49,7 +49,7 @@ pub(crate) fn run(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Reply) -
         [INSTALL, key, times, form, value, ref command @ ..] => {
             let args = enter(space, key, command)?;
             let entry = value_of(space, form, value)?;
-            install(space, key, (entry.as_ref(), times), args)
+            install(space, key, entry.as_ref(), times, args)
         }
         [VACATE, key, ref command @ ..] => {
             if let Event::Rename(label, _) = enter(space, key, command)?.command.event {
@@ -108,7 +108,8 @@ fn value_of(space: &mut Keyspace<'_>, form: &[u8], value: &[u8]) -> Result<Optio
 fn install(
     space: &mut Keyspace<'_>,
     key: &[u8],
-    (entry, mut times): (Option<&Entry>, &[u8]),
+    entry: Option<&Entry>,
+    mut times: &[u8],
     args: Args<'_>,
 ) -> Outcome {
     let (sent_at, expiry) = take_word(&mut times).zip(take_word(&mut times)).ok_or(MALFORMED)?;
@@ -117,7 +118,7 @@ fn install(
     let put = |space: &mut Keyspace<'_>| {
         let behind = space.now_ms().wrapping_sub(sent_at).cast_signed();
         match entry {
-            Some(entry) => space.store_copy(key, (entry, expiry), behind),
+            Some(entry) => space.store_copy(key, entry, expiry, behind),
             None => _ = space.remove(key),
         }
         Ok(())

@@ -12,7 +12,7 @@ use sunstar_txn::rehearsal::Bodies;
 
 use crate::api::allowance::{Allowance, Room};
 use crate::api::limits::Limits;
-use crate::calls::keyspace::{Keyspace, Origin};
+use crate::calls::keyspace::{Bounds, Keyspace, Origin};
 use crate::commands::cross::grouped;
 use crate::commands::cross::primary::run_call;
 use crate::commands::dispatch::run_command;
@@ -31,9 +31,9 @@ const SLOT: Slot = Slot::new(0x3fff).expect("below the count");
 pub fn draft(call: &[u8], keepers: Option<&Keepers>) -> Option<Bodies> {
     let args = arguments_of(call)?;
     let mut state = State::scratch(Moment { rules: Rules::NEWEST, ..Moment::default() });
-    let room = Room::new(ALLOWANCE, &LIMITS, (0, 0));
-    let mut space =
-        Keyspace::write(&mut state, run_command, SLOT, (Origin::default(), &LIMITS, room));
+    let room = Room::new(ALLOWANCE, &LIMITS, 0, 0);
+    let bounds = Bounds { origin: Origin::default(), limits: &LIMITS, room };
+    let mut space = Keyspace::write(&mut state, run_command, SLOT, bounds);
     let remote = space.remote.insert(Box::default());
     (remote.keepers, remote.is_draft) = (keepers.cloned(), true);
     space.begin_work();

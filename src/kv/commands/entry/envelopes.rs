@@ -40,13 +40,13 @@ pub(super) fn run_step(
         {
             let work =
                 primary::Work { receipts, keepers: header.is_grouped.then_some(keepers), call };
-            primary::attempt(space, (proposal(header), locks_primary), work, reply)
+            primary::attempt(space, proposal(header), locks_primary, work, reply)
         }
         StepCall::Hold(header, requests, extent) => {
-            participant::prepare(space, &proposal(header), (requests, extent), reply)
+            participant::prepare(space, &proposal(header), requests, extent, reply)
         }
         StepCall::Prepare(header, body, extent) if rules.has_rehearsals() => {
-            prepare::prepare(space, &proposal(header), (body, extent), reply)
+            prepare::prepare(space, &proposal(header), body, extent, reply)
         }
         StepCall::Commit { header, writers, closing, body, extent }
             if rules.has_rehearsals() && is_primary(header.transaction) =>
@@ -74,12 +74,7 @@ pub(super) fn run_lock_call(
             let is_command = matches!(call, LockCall::Queue(..));
             let kind = if is_command { LockKind::QueuedCommand } else { LockKind::QueuedLock };
             let wanted = WantedKeys::read(keys).ok_or(MALFORMED)?;
-            reply.encoded(&queue::enter(
-                space.tables_mut(),
-                (slot, kind),
-                (ticket, arrival),
-                wanted,
-            ));
+            reply.encoded(&queue::enter(space.tables_mut(), slot, kind, ticket, arrival, wanted));
         }
         LockCall::Leave(ticket) => {
             queue::leave(space.tables_mut(), slot, ticket);
@@ -87,15 +82,15 @@ pub(super) fn run_lock_call(
         }
         LockCall::Take { nonce, ticket, keys, recurring } => {
             let list = |bytes| KeyLock::read_list(bytes).ok_or(MALFORMED);
-            pipelines::take(space, (nonce, ticket), (list(keys)?, &list(recurring)?), reply);
+            pipelines::take(space, nonce, ticket, list(keys)?, &list(recurring)?, reply);
         }
         LockCall::WatchOnce { id, left_ms, token, sequence } => {
             let ready = once::is_settled(space, token, sequence).then_some(0);
-            blocking::answer_watcher(space, (id, left_ms), ready, reply);
+            blocking::answer_watcher(space, id, left_ms, ready, reply);
         }
         LockCall::Watch { id, since, left_ms, command } => {
-            let ready = blocking::watch(space, (id, since), left_ms == 0, command)?;
-            blocking::answer_watcher(space, (id, left_ms), ready, reply);
+            let ready = blocking::watch(space, id, since, left_ms == 0, command)?;
+            blocking::answer_watcher(space, id, left_ms, ready, reply);
         }
         LockCall::Unwatch(id) => {
             blocking::unwatch(space, id);

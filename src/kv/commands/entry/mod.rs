@@ -37,7 +37,9 @@ use crate::state::State;
 /// If the call needs more memory than it has room for. It has then changed nothing.
 pub(crate) fn execute(
     state: &mut State,
-    (slot, owner, string_max): (Slot, Option<Owner>, usize),
+    slot: Slot,
+    owner: Option<Owner>,
+    string_max: usize,
     call: &[u8],
     bounds: Bounds<'_>,
     buffer: &mut Vec<u8>,
@@ -72,14 +74,16 @@ pub(crate) fn execute(
 /// bytes say what to wait for.
 pub(crate) fn read(
     state: &State,
-    whose: (Slot, Option<Owner>),
+    slot: Slot,
+    owner: Option<Owner>,
     call: &[u8],
-    bounds: (Origin, &Limits),
+    origin: Origin,
+    limits: &Limits,
 ) -> (Status, Vec<u8>) {
-    if let Some(answer) = peeking::age_of_get(state, (bounds.0, whose.0), call) {
+    if let Some(answer) = peeking::age_of_get(state, origin, slot, call) {
         return (Status::Ok, answer);
     }
-    let answer = answer_read(state, whose, call, bounds);
+    let answer = answer_read(state, slot, owner, call, origin, limits);
     state.tables.leave_slot();
     answer
 }
@@ -87,11 +91,13 @@ pub(crate) fn read(
 #[inline]
 fn answer_read(
     state: &State,
-    (slot, owner): (Slot, Option<Owner>),
+    slot: Slot,
+    owner: Option<Owner>,
     call: &[u8],
-    bounds: (Origin, &Limits),
+    origin: Origin,
+    limits: &Limits,
 ) -> (Status, Vec<u8>) {
-    let mut space = Keyspace::read(state, run_command, slot, bounds);
+    let mut space = Keyspace::read(state, run_command, slot, origin, limits);
     let mut reply = begin_reply(&mut space, owner, Vec::with_capacity(64));
     let mut arguments = Arguments::new();
     let Some(mut args) = arguments.read(call) else {

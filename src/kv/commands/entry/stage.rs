@@ -61,7 +61,7 @@ pub(super) fn step(
             space.put_record(&name_of(&token), &[], space.now_ms() + KEPT_MS);
             reply.encoded(&Handle { token, length }.to_reply());
         }
-        Stage::Put(token, offset, bytes) => return put(space, (token, offset), bytes, reply),
+        Stage::Put(token, offset, bytes) => return put(space, token, offset, bytes, reply),
         Stage::Run(token, envelope) => return run(space, token, envelope, carry_out, reply),
         Stage::Drop(token) => {
             space.record_cursor(&name_of(token)).remove();
@@ -74,7 +74,8 @@ pub(super) fn step(
 
 fn put(
     space: &mut Keyspace<'_>,
-    (token, offset): (&Token, u64),
+    token: &Token,
+    offset: u64,
     bytes: &[u8],
     reply: &mut Reply,
 ) -> Outcome {
@@ -114,10 +115,10 @@ fn run(
         return Ok(());
     };
     let (call, value) = match text {
-        Text::Long(string) if let Some(call) = without_value((before, after), string.len()) => {
+        Text::Long(string) if let Some(call) = without_value(before, after, string.len()) => {
             (call, Some(string.clone()))
         }
-        _ => (joined((before, after), text), None),
+        _ => (joined(before, after, text), None),
     };
     // The call is judged by what the state was without its pieces.
     let held = space.tables().bytes();
@@ -135,7 +136,7 @@ fn run(
 
 /// The call with an empty value, if the staged bytes are a value that the command stores as it is. The command then gets
 /// the long string from [`Keyspace::staged_value`], and takes the same time for any length.
-fn without_value((before, after): (&[u8], &[u8]), length: usize) -> Option<Vec<u8>> {
+fn without_value(before: &[u8], after: &[u8], length: usize) -> Option<Vec<u8>> {
     let (head, announced) = before.split_last_chunk()?;
     if u32::from_le_bytes(*announced) as usize != length || length <= VALUE_MAX {
         return None;
@@ -150,7 +151,7 @@ fn without_value((before, after): (&[u8], &[u8]), length: usize) -> Option<Vec<u
     is_value.then(|| [head, &[0; 4], after].concat())
 }
 
-fn joined((before, after): (&[u8], &[u8]), text: Text<'_>) -> Vec<u8> {
+fn joined(before: &[u8], after: &[u8], text: Text<'_>) -> Vec<u8> {
     let mut call = Vec::with_capacity(before.len() + text.len() + after.len());
     call.extend_from_slice(before);
     for block in text.blocks(0..text.len()) {
@@ -192,11 +193,8 @@ pub(super) fn keep_read_reply(space: &Keyspace<'_>, reply: &mut Reply) {
     let (tables, parts) = (space.tables(), reply.take_parts());
     let (handle, bytes_max) = (handle_of(owner, &parts), KEPT_READS_MIN.max(tables.bytes() / 2));
     let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
-    if space.state().long_replies.borrow_mut().keep(
-        (parts, handle),
-        bytes_max,
-        tables.read_time_ms(),
-    ) {
+    if space.state().long_replies.borrow_mut().keep(parts, handle, bytes_max, tables.read_time_ms())
+    {
         reply.encoded(&handle.to_reply());
     } else {
         reply.encoded(CROWDED);
@@ -210,8 +208,8 @@ pub(super) fn fetch(space: &Keyspace<'_>, args: &[&[u8]]) -> Option<Vec<u8>> {
     let (tables, length) = (space.tables(), length.min(PIECE_MAX));
     let mut piece = Vec::with_capacity(1 + length);
     piece.push(RAW);
-    let wanted = (token, offset, length);
-    if !space.state().long_replies.borrow_mut().fetch(wanted, tables.read_time_ms(), &mut piece) {
+    let now_ms = tables.read_time_ms();
+    if !space.state().long_replies.borrow_mut().fetch(token, offset, length, now_ms, &mut piece) {
         let Some(text) = text_of(space, &name_of(token)) else { return Some(GONE.to_vec()) };
         let range = offset.min(text.len())..offset.saturating_add(length).min(text.len());
         text.blocks(range).for_each(|block| piece.extend_from_slice(block));

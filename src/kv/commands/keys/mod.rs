@@ -69,7 +69,7 @@ fn rename(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     }
     let refused = only_absent && space.has(to);
     if !refused && from != to {
-        move_value(space, from, (space.scope.database, to));
+        move_value(space, from, space.scope.database, to);
     }
     if only_absent {
         reply.integer(i64::from(!refused));
@@ -79,9 +79,9 @@ fn rename(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     Ok(())
 }
 
-fn move_value(space: &mut Keyspace<'_>, from: &[u8], to: (u8, &[u8])) {
+fn move_value(space: &mut Keyspace<'_>, from: &[u8], database: u8, to: &[u8]) {
     let shared = space.entry(from).map_or(0, |entry| entry.shared_cost().by(space.rules()));
-    copy_value(space, from, to);
+    copy_value(space, from, database, to);
     let before = space.tables().journal_bytes();
     space.remove(from);
     // The journal keeps no copy of what the call itself has stored.
@@ -89,7 +89,7 @@ fn move_value(space: &mut Keyspace<'_>, from: &[u8], to: (u8, &[u8])) {
     space.tables_mut().note_shared(shared.min(kept));
 }
 
-fn copy_value(space: &mut Keyspace<'_>, from: &[u8], (database, to): (u8, &[u8])) {
+fn copy_value(space: &mut Keyspace<'_>, from: &[u8], database: u8, to: &[u8]) {
     let Some(entry) = space.entry(from) else { return };
     // Each slot has its own time.
     let [source, target] = [from, to].map(|key| space.tables().offsets().of(space.slot_of(key)));
@@ -115,7 +115,7 @@ fn move_key(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
     }
     let moves = space.has(key) && !space.in_database(database, |space| space.has(key));
     if moves {
-        move_value(space, key, (database, key));
+        move_value(space, key, database, key);
     }
     reply.integer(moves.into());
     Ok(())
@@ -145,7 +145,7 @@ fn copy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     let copied = space.look_up(from).is_some()
         && (replaces || !space.in_database(database, |space| space.has(to)));
     if copied {
-        copy_value(space, from, (database, to));
+        copy_value(space, from, database, to);
     }
     reply.integer(i64::from(copied));
     Ok(())

@@ -109,7 +109,8 @@ impl Halves {
     pub(crate) fn of(
         space: &Keyspace<'_>,
         args: Args<'_>,
-        (is_set, count_max): (bool, usize),
+        is_set: bool,
+        count_max: usize,
     ) -> Result<Option<Self>, Failure> {
         let mut options = Options::read(space, args)?;
         options.order_set(space, is_set);

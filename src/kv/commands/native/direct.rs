@@ -47,7 +47,7 @@ pub(crate) fn maybe_execute(
     let may_be =
         matches!(call.get(4..6)?, b"SE" | b"EX" | b"PS" | b"PE") && call.len() <= VALUE_MAX;
     let is_plain = || tables.serves(slot) && !tables.recorder().wants_keys();
-    if may_be && is_plain() { execute(tables, (slot, nonce), call) } else { None }
+    if may_be && is_plain() { execute(tables, slot, nonce, call) } else { None }
 }
 
 /// Whether a key may be written without more ado: it is free, or in the pipeline's lock with this nonce, which needs no renewal.
@@ -65,7 +65,8 @@ fn may_write(tables: &SlotTables, at: Located, nonce: Option<u64>) -> bool {
 #[inline(never)]
 fn execute(
     tables: &mut SlotTables,
-    (slot, nonce): (Slot, Option<u64>),
+    slot: Slot,
+    nonce: Option<u64>,
     call: &[u8],
 ) -> Option<ReplyBytes> {
     let mut arguments = Arguments::new();

@@ -22,7 +22,7 @@ use super::run::{Run, empty_state};
 use super::shipping::{Source, install, ship, vacate};
 use crate::calls::arguments::is;
 use crate::calls::failure::{Failure, MALFORMED};
-use crate::calls::keyspace::Keyspace;
+use crate::calls::keyspace::{DatabaseKey, Keyspace};
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, float};
 use crate::commands::cross::elsewhere::is_sorted_by_caller;
@@ -64,10 +64,10 @@ pub(super) fn combine(
                 && !sources.contains(&target)
                 && !is_sorted_by_caller(caller, args) =>
         {
-            workspace.store_from_afar((&sources, target), args, reply)
+            workspace.store_from_afar(&sources, target, args, reply)
         }
         (Id::SORT | Id::SORT_RO, _) if is_distant => workspace.sort(&targets, args, reply),
-        _ => workspace.gather((&sources, &targets), args, reply),
+        _ => workspace.gather(&sources, &targets, args, reply),
     }
 }
 
@@ -91,23 +91,27 @@ impl Workspace<'_> {
     }
 
     fn copy(&mut self, args: Args<'_>, reply: &mut Reply) -> Outcome {
-        let (from, options) = ((self.database, args[1]), args[3..].windows(2));
+        let from = DatabaseKey { database: self.database, key: args[1] };
+        let options = args[3..].windows(2);
         let named = options.rev().find(|it| is(it[0], "DB")).and_then(|it| database_of(it[1]).ok());
-        let to = (named.unwrap_or(self.database), args[2]);
-        for (database, key) in [from, to] {
+        let to = DatabaseKey { database: named.unwrap_or(self.database), key: args[2] };
+        for DatabaseKey { database, key } in [from, to] {
             if number_in(&self.ask(database, &[b"EXISTS", key])?) > 0 {
                 self.space().in_database(database, |space| space.put(key, &[], 0));
             }
         }
         self.execute(args, reply)?;
-        if self.space().in_database(to.0, |space| !is_written(space.entry(to.1))) {
+        if self.space().in_database(to.database, |space| !is_written(space.entry(to.key))) {
             return Ok(());
         }
-        let source = match self.run.distant_cost(from.1) {
-            Some(_) => Source::There(from.1, from),
-            None => Source::Here(self.run.entry(from.0, from.1), self.run.context(from.1).now_ms()),
+        let source = match self.run.distant_cost(from.key) {
+            Some(_) => Source::There(from.key, from),
+            None => Source::Here(
+                self.run.entry(from.database, from.key),
+                self.run.context(from.key).now_ms(),
+            ),
         };
-        let parcel = ship(self.run, &source, to.1)?;
+        let parcel = ship(self.run, &source, to.key)?;
         if args.id() != Id::COPY {
             vacate(self.run, from, args)?;
         }
@@ -117,24 +121,26 @@ impl Workspace<'_> {
     /// Runs the command in the sources' scratch copy, and ships the result from there. That copy is never otherwise asked about the target.
     fn store_from_afar(
         &mut self,
-        (sources, target): (&[&[u8]], &[u8]),
+        sources: &[&[u8]],
+        target: &[u8],
         args: Args<'_>,
         reply: &mut Reply,
     ) -> Outcome {
-        let (run, target) = (&mut *self.run, (self.database, target));
-        let request = Scope { database: target.0, is_across: true }.around(&call_of(args.all));
+        let (run, target) = (&mut *self.run, DatabaseKey { database: self.database, key: target });
+        let request =
+            Scope { database: target.database, is_across: true }.around(&call_of(args.all));
         run.groups.participant(run.groups.slot_of(sources[0])).is_kept = true;
         let mut replies = run.ask_about(sources, query(&[ASIDE, &[0; 8], &request]))?;
         reply.encoded(&replies.pop().ok_or(MALFORMED)??);
-        let parcel = ship(run, &Source::There(sources[0], target), target.1)?;
+        let parcel = ship(run, &Source::There(sources[0], target), target.key)?;
         install(run, target, parcel, args)
     }
 
     /// Runs a `SORT` of a large source. With `LIMIT`, the source's slot chooses the page, so that only the page travels.
     fn sort(&mut self, targets: &[&[u8]], args: Args<'_>, reply: &mut Reply) -> Outcome {
         let is_set = self.ask(self.database, &[b"TYPE", args[1]])? == b"+set\r\n";
-        let Some(halves) = sort::Halves::of(&self.space(), args, (is_set, LOOKUPS_MAX))? else {
-            return self.gather((&[args[1]], targets), args, reply);
+        let Some(halves) = sort::Halves::of(&self.space(), args, is_set, LOOKUPS_MAX)? else {
+            return self.gather(&[args[1]], targets, args, reply);
         };
         let [choosing, finishing] = [&halves.choosing, &halves.finishing]
             .map(|words| words.iter().map(Vec::as_slice).collect::<Vec<_>>());
@@ -143,12 +149,13 @@ impl Workspace<'_> {
             page.insert(page.len(), &element);
         }
         self.space().store(args[1], page);
-        self.gather((&[], targets), Args { all: &finishing, ..args }, reply)
+        self.gather(&[], targets, Args { all: &finishing, ..args }, reply)
     }
 
     fn gather(
         &mut self,
-        (sources, targets): (&[&[u8]], &[&[u8]]),
+        sources: &[&[u8]],
+        targets: &[&[u8]],
         args: Args<'_>,
         reply: &mut Reply,
     ) -> Outcome {
@@ -179,7 +186,7 @@ impl Workspace<'_> {
             let entry = self.space().entry(key).cloned();
             if entry.is_none() || is_written(entry.as_ref()) {
                 let parcel = ship(self.run, &Source::Here(entry, self.run.groups.date()), key)?;
-                install(self.run, (self.database, key), parcel, args)?;
+                install(self.run, DatabaseKey { database: self.database, key }, parcel, args)?;
             }
         }
         Ok(())
@@ -207,7 +214,7 @@ impl Workspace<'_> {
         self.run.bring(key)?;
         let behind = self.run.groups.date().wrapping_sub(self.run.context(key).now_ms());
         if let Some(entry) = self.run.entry(self.database, key) {
-            self.space().store_copy(key, (&entry, entry.expiry()), behind.cast_signed());
+            self.space().store_copy(key, &entry, entry.expiry(), behind.cast_signed());
         }
         Ok(())
     }

@@ -48,12 +48,14 @@ pub(super) fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
         Id::CALL_KEYSPACE => {
             let (all, command) = (&args.all[1..], Command::named(args[1]));
             let command = command.filter(|it| it.accepts(all.len())).ok_or(MALFORMED)?;
-            let args = (args, Args { command, all });
-            with_rehearsal(space, |it, space| it.listing.run(&mut it.run, space, args, reply))
+            let inner = Args { command, all };
+            with_rehearsal(space, |it, space| {
+                it.listing.run(&mut it.run, space, args, inner, reply)
+            })
         }
-        id if keyspace::handler(id).is_some() => with_rehearsal(space, |it, space| {
-            it.listing.run(&mut it.run, space, (args, args), reply)
-        }),
+        id if keyspace::handler(id).is_some() => {
+            with_rehearsal(space, |it, space| it.listing.run(&mut it.run, space, args, args, reply))
+        }
         _ if args.keys().next().is_none() => run_command(space, args, reply),
         _ => run_keyed(space, args, reply),
     }
@@ -132,7 +134,7 @@ fn run_transaction(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
             let is_same = response? == [1];
             let expected: &[u8] = if is_same { b"*0\r\n" } else { b"_\r\n" };
             let check = call_of([&b"EXEC"[..], b"1", key, sign]);
-            groups.record(groups.slot_of(key), (&check, expected), false);
+            groups.record(groups.slot_of(key), &check, expected, false);
             is_unchanged &= is_same;
         }
         Ok::<_, Failure>(is_unchanged)

@@ -24,7 +24,7 @@ impl Fills {
                 run.meet(0, &[key])?;
                 // `GT` refuses the epoch for every key, so the reply is always 0.
                 let request = call_of([&b"PEXPIREAT"[..], key, b"0", b"GT"]);
-                run.record(&[key], (&request, b":0\r\n"), false)?;
+                run.record(&[key], &request, b":0\r\n", false)?;
             }
         }
         if !reads && may_fill(args.id()) && run.groups.link.0.borrow().is_shared {

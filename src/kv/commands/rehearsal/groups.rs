@@ -154,7 +154,7 @@ impl Groups {
         });
         // Each slot numbers its writes from 0, so with one seed all slots would draw the same numbers.
         let seed = content_hash::of_words(0, &[self.setting.nonce, slot.number().into()]);
-        ExecutionContext::at(date, ahead, (seed, self.setting.string_max as u64))
+        ExecutionContext::at(date, ahead, seed, self.setting.string_max as u64)
     }
 
     /// By how many milliseconds the last read of a slot came after the run's date. 0 if no later run would mend that, or
@@ -167,12 +167,7 @@ impl Groups {
     }
 
     /// Adds a write with its reply. `is_replayed`: the slot's scratch copy has it already.
-    pub(super) fn record(
-        &mut self,
-        slot: Slot,
-        (request, reply): (&[u8], &[u8]),
-        is_replayed: bool,
-    ) {
+    pub(super) fn record(&mut self, slot: Slot, request: &[u8], reply: &[u8], is_replayed: bool) {
         let own = self.all.entry(slot).or_default();
         self.writers.extend((own.count == 0).then_some(slot));
         self.bytes += size_of::<u32>() + request.len();

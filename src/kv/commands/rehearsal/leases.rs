@@ -43,7 +43,7 @@ impl Leases {
     /// Ends all leases, and returns for each an `ASK` that begins its copy anew and does not keep it.
     pub(super) fn release(&mut self) -> Bodies {
         let bodies = std::mem::take(&mut self.0).into_iter().map(|(scratch, lease)| {
-            let (context, mut body) = (ExecutionContext::at(0, 0, (0, 0)), Vec::new());
+            let (context, mut body) = (ExecutionContext::at(0, 0, 0, 0), Vec::new());
             Header { context, scratch, reads: 0, is_kept: false, has_more: false }.write(&mut body);
             (lease.slot, body)
         });

@@ -51,7 +51,8 @@ impl Listing {
         &mut self,
         run: &mut Run,
         caller: &Keyspace<'_>,
-        (call, args): (Args<'_>, Args<'_>),
+        call: Args<'_>,
+        args: Args<'_>,
         reply: &mut Reply,
     ) -> Outcome {
         let database = caller.scope.database;
@@ -66,7 +67,7 @@ impl Listing {
         let firsts = ranges_of(run)?;
         if !args.command.reads() {
             for first in firsts {
-                run.groups.record(first, (&request, b"+OK\r\n"), false);
+                run.groups.record(first, &request, b"+OK\r\n", false);
             }
             *self = Self::default();
             run.forget_keys(0);
@@ -99,11 +100,11 @@ impl Listing {
         if !goes_on || self.ahead.is_empty() {
             self.count = if goes_on { (4 * self.count).min(SCANNED_MAX) } else { count };
             self.ahead.clear();
-            self.read_ahead(run, (database, cursor), &args[2..])?;
+            self.read_ahead(run, database, cursor, &args[2..])?;
         }
         // A read ends with its range. Scripts that scan once with a large `COUNT` expect all keys.
         while self.ahead.len() < size(count) && begins_range(run, self.next) {
-            self.read_ahead(run, (database, self.next), &args[2..])?;
+            self.read_ahead(run, database, self.next, &args[2..])?;
         }
         let last = self.ahead.get(size(count) - 1).map(|&(cursor, _)| cursor);
         // No cursor lies between keys whose hashes are alike.
@@ -119,7 +120,8 @@ impl Listing {
     fn read_ahead(
         &mut self,
         run: &mut Run,
-        (database, cursor): (u8, u64),
+        database: u8,
+        cursor: u64,
         options: &[&[u8]],
     ) -> Outcome {
         run.forget_keys(KEPT_KEYS);

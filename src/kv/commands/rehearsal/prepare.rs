@@ -59,18 +59,19 @@ struct Ending<'a> {
 pub(crate) fn prepare(
     space: &mut Keyspace<'_>,
     proposal: &Proposal,
-    (body, extent): (&[u8], Extent),
+    body: &[u8],
+    extent: Extent,
     reply: &mut Reply,
 ) -> Outcome {
     let body = arguments_of(body).unwrap_or_default();
     let plans = Plans::read(space, proposal, &body).ok_or(MALFORMED)?;
     let Some(prepared) = participant::admit(space, proposal, extent, reply)? else { return Ok(()) };
     let [PUT, head, &[flags], part] = body[..] else {
-        return settle(space, (proposal, prepared), &plans, None, reply);
+        return settle(space, proposal, prepared, &plans, None, reply);
     };
     prepared.remove(space);
     participant::keep(space, &prepared, 0..0)?;
-    let is_staged = stage(space, proposal.transaction.nonce, head, (flags, part))?;
+    let is_staged = stage(space, proposal.transaction.nonce, head, flags, part)?;
     write_answer(reply, &Answer::Receipt(if is_staged { &[] } else { CHANGED }))
 }
 
@@ -93,12 +94,13 @@ pub(crate) fn commit(
     let closing = std::iter::from_fn(|| take_argument(&mut closing).and_then(arguments_of));
     let ending = Ending { writers, closing: closing.collect() };
     let Some(prepared) = participant::admit(space, proposal, extent, reply)? else { return Ok(()) };
-    settle(space, (proposal, prepared), &plans, Some(ending), reply)
+    settle(space, proposal, prepared, &plans, Some(ending), reply)
 }
 
 fn settle(
     space: &mut Keyspace<'_>,
-    (proposal, mut prepared): (&Proposal, Prepared),
+    proposal: &Proposal,
+    mut prepared: Prepared,
     plans: &Plans<'_>,
     ending: Option<Ending<'_>>,
     reply: &mut Reply,
@@ -113,9 +115,11 @@ fn settle(
     prepared.remove(space);
     let (savepoint, before) = (space.state_mut().savepoint(), space.tables().bytes());
     let data = space.tables().all_data().bytes;
-    let how = (terms.is_shared, ending.is_some());
+    let (is_shared, is_final) = (terms.is_shared, ending.is_some());
     let (compared, usage) = space.using(proposal.usage(&prepared), |space| {
-        space.with_working_memory(bytes, |space| plans.compare(space, &prepared, how))
+        space.with_working_memory(bytes, |space| {
+            plans.compare(space, &prepared, is_shared, is_final)
+        })
     });
     let own = validity_of(space, &usage);
     let validity = if prepared.context.date() == terms.date { own } else { own.apart() };
@@ -143,7 +147,7 @@ fn settle(
         plans.keep_writes(&mut prepared);
     }
     proposal.begin_answer(&Answer::Receipt(if is_same { &[] } else { CHANGED }), reply);
-    proposal.end_answer(space, (&prepared, validity), reply);
+    proposal.end_answer(space, &prepared, validity, reply);
     space.brings_data = brings_data;
     participant::keep(space, &prepared, before..before + growth)
 }
@@ -153,7 +157,8 @@ fn stage(
     space: &mut Keyspace<'_>,
     nonce: u64,
     mut head: &[u8],
-    (flags, part): (u8, &[u8]),
+    flags: u8,
+    part: &[u8],
 ) -> Result<bool, Failure> {
     let number = take(&mut head).map(u32::from_le_bytes);
     let (number, form) = number.zip(Form::checked(flags, part)).ok_or(MALFORMED)?;
@@ -214,11 +219,14 @@ impl<'a> Plans<'a> {
         &self,
         space: &mut Keyspace<'_>,
         prepared: &Prepared,
-        (is_shared, is_final): (bool, bool),
+        is_shared: bool,
+        is_final: bool,
     ) -> Result<bool, Failure> {
-        let how = || (OwedKeys::new(is_shared), is_final);
+        let owed = || OwedKeys::new(is_shared);
         let plans = match self {
-            Self::One(plan) => return prepared.apply(space, |space| plan.compare(space, how())),
+            Self::One(plan) => {
+                return prepared.apply(space, |space| plan.compare(space, owed(), is_final));
+            }
             Self::Grouped(plans) => plans,
         };
         // All plans are compared, so that all keys are locked. A limit counts only if none of the keys has changed.
@@ -226,7 +234,7 @@ impl<'a> Plans<'a> {
         for (slot, plan) in plans {
             let context = plan.context.unwrap_or(prepared.context);
             let own = space.within(*slot, space.scope, |space| {
-                context.apply(space, |space| plan.compare(space, how()))
+                context.apply(space, |space| plan.compare(space, owed(), is_final))
             });
             if matches!(all, Ok(true)) || matches!(own, Ok(false)) {
                 all = own;
@@ -262,7 +270,12 @@ impl<'a> Plan<'a> {
     }
 
     /// Executes the writes, and returns whether keys and replies are as in the rehearsal. The keys are locked even if they are not.
-    fn compare(&self, space: &mut Keyspace<'_>, how: (OwedKeys, bool)) -> Result<bool, Failure> {
+    fn compare(
+        &self,
+        space: &mut Keyspace<'_>,
+        owed: OwedKeys,
+        is_final: bool,
+    ) -> Result<bool, Failure> {
         let (mut signs, mut is_same) = (self.signs, true);
         while let Some((sign, key)) = take_word(&mut signs).zip(take_argument(&mut signs)) {
             space.check_key(key)?;
@@ -275,7 +288,7 @@ impl<'a> Plan<'a> {
         }
         let writes = arguments_of(self.writes).unwrap_or_default();
         let mut receipt = Reply::inner(Vec::new(), Bound::NONE);
-        let tried = participant::try_out(space, &writes, how, &mut receipt);
+        let tried = participant::try_out(space, &writes, owed, is_final, &mut receipt);
         if !is_same {
             return Ok(false);
         }

@@ -27,7 +27,7 @@ use super::scratch::execute;
 use crate::api::allowance::{Allowance, Room};
 use crate::api::limits::Limits;
 use crate::calls::failure::{Failure, MALFORMED};
-use crate::calls::keyspace::{Keyspace, Origin};
+use crate::calls::keyspace::{Bounds, DatabaseKey, Keyspace, Origin};
 use crate::calls::memory::size;
 use crate::calls::{Args, Handler, Outcome};
 use crate::commands::cross::prepared::ExecutionContext;
@@ -103,7 +103,8 @@ pub(super) fn empty_state(rules: Rules, now_ms: u64) -> State {
 pub(super) fn space_on(state: &mut State, dispatcher: Handler, room: usize) -> Keyspace<'_> {
     let before = state.tables.bytes();
     let allowance = Allowance { bytes_max: before.saturating_add(room as u64), is_final: true };
-    let bounds = (Origin::default(), &LIMITS, Room::new(allowance, &LIMITS, (before, 0)));
+    let room = Room::new(allowance, &LIMITS, before, 0);
+    let bounds = Bounds { origin: Origin::default(), limits: &LIMITS, room };
     let mut space = Keyspace::write(state, dispatcher, Slot::default(), bounds);
     space.owner = Some(Owner::default());
     space
@@ -385,7 +386,7 @@ impl Run {
         let response = self.on_copies(keys[0], |space| execute(space, ordinal, request))?;
         if writes {
             self.growth += self.copies.nominal_bytes() - before;
-            self.record(keys, (request, &response), false)?;
+            self.record(keys, request, &response, false)?;
         }
         Ok(response)
     }
@@ -409,7 +410,7 @@ impl Run {
             self.take_in(key, &found)?;
         }
         if writes {
-            self.record(keys, (request, &response), true)?;
+            self.record(keys, request, &response, true)?;
         }
         Ok(response)
     }
@@ -424,10 +425,11 @@ impl Run {
     pub(super) fn record(
         &mut self,
         keys: &[&[u8]],
-        write: (&[u8], &[u8]),
+        request: &[u8],
+        reply: &[u8],
         is_replayed: bool,
     ) -> Outcome {
-        self.groups.record(self.groups.slot_of(keys[0]), write, is_replayed);
+        self.groups.record(self.groups.slot_of(keys[0]), request, reply, is_replayed);
         self.load(keys);
         self.check_room(0)
     }
@@ -459,7 +461,7 @@ impl Run {
     pub(super) fn next_part(
         &mut self,
         source: &[u8],
-        (database, key): (u8, &[u8]),
+        DatabaseKey { database, key }: DatabaseKey<'_>,
         is_first: bool,
     ) -> Result<Option<(Part, u64)>, Failure> {
         let slot = self.groups.slot_of(source);
@@ -487,7 +489,9 @@ impl Run {
             (0..DATABASES).filter(|it| !found.is_whole() && found.databases >> it & 1 == 1)
         {
             let mut is_first = true;
-            while let Some((part, _)) = self.next_part(key, (database, key), is_first)? {
+            while let Some((part, _)) =
+                self.next_part(key, DatabaseKey { database, key }, is_first)?
+            {
                 self.put(key, database, &part)?;
                 is_first = false;
                 if part.is_last {

@@ -240,8 +240,7 @@ impl Asking<'_> {
     fn on_copy<T>(&mut self, space: &Keyspace<'_>, work: impl FnOnce(&mut Keyspace<'_>) -> T) -> T {
         self.tables(space);
         let mut state = State::of(self.scratch.tables.take().expect("they were just made"));
-        let bounds = (space.origin, space.limits, space.room);
-        let mut copy = Keyspace::write(&mut state, space.dispatcher, space.slot, bounds);
+        let mut copy = Keyspace::write(&mut state, space.dispatcher, space.slot, space.bounds());
         (copy.owner, copy.scope.is_across) = (space.owner, self.range.is_some());
         copy.range.clone_from(&self.range);
         // The copies of other rehearsals come out of the same room.

@@ -11,6 +11,7 @@ use super::format::{PUT, Part, STAGED};
 use super::groups::{STALE, push_query};
 use super::run::{Run, carrying};
 use crate::calls::failure::Failure;
+use crate::calls::keyspace::DatabaseKey;
 use crate::calls::{Args, Outcome};
 use crate::commands::cross::transfers::{INSTALL, IS_STAGED, VACATE};
 
@@ -21,7 +22,7 @@ pub(super) enum Source<'a> {
     /// The value is at the gateway. The number is the time by which its deadlines go.
     Here(Option<Entry>, u64),
     /// The value is in the scratch copy of the first key's slot, under this database and key.
-    There(&'a [u8], (u8, &'a [u8])),
+    There(&'a [u8], DatabaseKey<'a>),
 }
 
 /// A value as it is sent to its new slot.
@@ -80,31 +81,32 @@ pub(super) fn ship(run: &mut Run, source: &Source<'_>, target: &[u8]) -> Result<
 /// Sets a key to the value, as the client's command does.
 pub(super) fn install(
     run: &mut Run,
-    (database, key): (u8, &[u8]),
+    target: DatabaseKey<'_>,
     Parcel { times, form, value, bytes }: Parcel,
     args: Args<'_>,
 ) -> Outcome {
     if form == IS_STAGED {
-        push_query(&mut run.groups.participant(run.groups.slot_of(key)).loads, &[STAGED, &value]);
+        let slot = run.groups.slot_of(target.key);
+        push_query(&mut run.groups.participant(slot).loads, &[STAGED, &value]);
     }
-    if form == IS_STAGED || run.distant_cost(key).is_some() {
-        run.send_away(key, bytes);
+    if form == IS_STAGED || run.distant_cost(target.key).is_some() {
+        run.send_away(target.key, bytes);
     }
     let times = times.map(u64::to_le_bytes);
-    write(run, (database, key), &[INSTALL, key, times.as_flattened(), &form, &value], args)
+    write(run, target, &[INSTALL, target.key, times.as_flattened(), &form, &value], args)
 }
 
 /// Removes the source of a rename.
-pub(super) fn vacate(run: &mut Run, (database, key): (u8, &[u8]), args: Args<'_>) -> Outcome {
-    write(run, (database, key), &[VACATE, key], args)
+pub(super) fn vacate(run: &mut Run, source: DatabaseKey<'_>, args: Args<'_>) -> Outcome {
+    write(run, source, &[VACATE, source.key], args)
 }
 
 /// Adds a request to the plan. Its reply is known, so a key without a copy at the gateway costs no round.
-fn write(run: &mut Run, (database, key): (u8, &[u8]), head: &[&[u8]], args: Args<'_>) -> Outcome {
-    let request = Scope::of(database).around(&call_of(head.iter().chain(args.all)));
-    if run.distant_cost(key).is_some() {
-        run.record(&[key], (&request, OK), false)
+fn write(run: &mut Run, target: DatabaseKey<'_>, head: &[&[u8]], args: Args<'_>) -> Outcome {
+    let request = Scope::of(target.database).around(&call_of(head.iter().chain(args.all)));
+    if run.distant_cost(target.key).is_some() {
+        run.record(&[target.key], &request, OK, false)
     } else {
-        run.execute_here(&[key], &request, true).map(drop)
+        run.execute_here(&[target.key], &request, true).map(drop)
     }
 }

@@ -108,6 +108,6 @@ impl<'a> Filter<'a> {
         };
         let time_ms =
             (self.idle_ms > 0).then(|| date_ms.saturating_sub(self.idle_ms.cast_unsigned()));
-        group.pending_since(stream, (owner, self.first), time_ms)
+        group.pending_since(stream, owner, self.first, time_ms)
     }
 }

@@ -39,7 +39,8 @@ impl References {
     pub(super) fn take_unprotected(
         &self,
         stream: &mut Collection<'_>,
-        (end, count): (usize, usize),
+        end: usize,
+        count: usize,
         rules: Rules,
     ) -> Result<Vec<StreamId>, Failure> {
         let read = self.protecting.iter().map(|it| it.last).min().unwrap_or(StreamId::MAX);
@@ -47,7 +48,7 @@ impl References {
         let Counters { first, header, .. } = stream.counters();
         let mut found = Vec::new();
         if !rules.keeps_trim_frontier() || self.protecting.is_empty() {
-            self.walk(stream, (start..end.min(unread), first), count, &mut found)?;
+            self.walk(stream, start..end.min(unread), first, count, &mut found)?;
             return Ok(found);
         }
         // Records stand behind the entries, so the ranks stay.
@@ -66,7 +67,7 @@ impl References {
         }
         let first = first.max(stream.frontier());
         let ranks = stream.rank_from(first)..end.min(unread);
-        let reached = self.walk(stream, (ranks, first), count, &mut found)?;
+        let reached = self.walk(stream, ranks, first, count, &mut found)?;
         // Later entries are protected too, unless all groups are ahead of the stream.
         let frontier = match id_at(stream, reached).filter(|_| reached < unread) {
             None if read <= header.last => StreamId::MAX,
@@ -81,7 +82,8 @@ impl References {
     fn walk(
         &self,
         stream: &Collection<'_>,
-        (ranks, first): (Range<usize>, StreamId),
+        ranks: Range<usize>,
+        first: StreamId,
         count: usize,
         found: &mut Vec<StreamId>,
     ) -> Result<usize, Failure> {

@@ -72,7 +72,7 @@ pub(super) fn apply(
     if policy == Policy::Acknowledged {
         // Younger entries go in place of those that are protected, until the stream is short enough.
         let end = if matches!(keep, Keep::Newest(_)) { all.end } else { all.start + excess };
-        let ids = references.take_unprotected(stream, (end, count), rules)?;
+        let ids = references.take_unprotected(stream, end, count, rules)?;
         count = ids.into_iter().filter(|&id| stream.remove_entry(id)).count();
     } else {
         let ranks = all.start..all.start + count;

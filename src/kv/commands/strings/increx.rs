@@ -49,7 +49,7 @@ pub(super) fn increx(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     let result = if is_applied { sum.clamp(*bounds.start(), *bounds.end()) } else { held };
     let texts = [kind.text(result)?, kind.text(result.saturating_sub(held))?];
     if is_applied {
-        store(space, (key, texts[0].as_bytes()), expiry, !options.persists);
+        store(space, key, texts[0].as_bytes(), expiry, !options.persists);
     }
     reply.array(texts.len());
     for text in texts {

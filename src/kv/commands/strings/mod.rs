@@ -73,7 +73,7 @@ fn set(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
         reply.ok();
     }
     if !refused {
-        store(space, (key, value), expiry, options.keep);
+        store(space, key, value, expiry, options.keep);
     }
     Ok(())
 }
@@ -91,7 +91,7 @@ fn setnx(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
 fn setex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let expiry = expiry_of(space, Until::of_command(args.id()), args[2], args[0])?;
     space.check_length(args[3].len())?;
-    store(space, (args[1], args[3]), Some(expiry), false);
+    store(space, args[1], args[3], Some(expiry), false);
     reply.ok();
     Ok(())
 }

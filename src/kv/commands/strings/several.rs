@@ -37,7 +37,7 @@ pub(super) fn set(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
         let expiry = all.expiry.map(|it| {
             it.saturating_add_signed(space.at_key(key).now() - first_now).min(EXPIRY_MAX)
         });
-        store(space, (key, value), expiry, all.options.keep);
+        store(space, key, value, expiry, all.options.keep);
     }
     all.write_reply(is_allowed, reply);
     Ok(())

@@ -6,7 +6,8 @@ use crate::calls::keyspace::Keyspace;
 #[inline]
 pub(super) fn store(
     space: &mut Keyspace<'_>,
-    (key, value): (&[u8], &[u8]),
+    key: &[u8],
+    value: &[u8],
     expiry: Option<u64>,
     keeps: bool,
 ) {

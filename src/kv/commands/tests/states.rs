@@ -164,7 +164,7 @@ fn meet_states(request: &Request, random: &mut Rng) {
         let _named = Named((route, fills, disturbance));
         let seen = fills.map(|fill| if fill == Fill::Expired { Fill::Absent } else { fill });
         let expected = known.entry(seen).or_insert_with(|| undisturbed(request, seen));
-        assert_eq!(disturbed(request, (route, fills), disturbance, expected), *expected);
+        assert_eq!(disturbed(request, route, fills, disturbance, expected), *expected);
     };
     let (states, mut routes) = (states_of(request, random), request.routes());
     if uses_keyspace(request.sample.command) {
@@ -227,7 +227,8 @@ fn undisturbed(request: &Request, fills: Fills) -> Outcome {
 
 fn disturbed(
     request: &Request,
-    (route, fills): (Route, Fills),
+    route: Route,
+    fills: Fills,
     disturbance: Option<Disturbance>,
     expected: &Outcome,
 ) -> Outcome {

@@ -93,11 +93,7 @@ impl Host {
     }
 
     /// Applies an entry of calls that may give the state `more` bytes than it has.
-    fn allowed(
-        &mut self,
-        (more, is_final): (u64, bool),
-        operations: &[Operation<'_>],
-    ) -> Vec<Answer> {
+    fn allowed(&mut self, more: u64, is_final: bool, operations: &[Operation<'_>]) -> Vec<Answer> {
         let index = self.machine.applied().0.next();
         self.machine.begin_entry(index, Term(1), WallTime(self.now_ms * 1_000));
         let lowest = Sequence(self.sequence + 1);
@@ -115,7 +111,7 @@ impl Host {
 
     /// The status of a call when memory is full.
     fn when_full(&mut self, call: &[u8]) -> Status {
-        self.allowed((0, true), &[Operation::Call { slot: slot(), call }])[0].status
+        self.allowed(0, true, &[Operation::Call { slot: slot(), call }])[0].status
     }
 }
 
@@ -198,7 +194,7 @@ fn each_limit_undoes_a_transaction_a_script_and_a_command_under_once() {
 #[test]
 fn a_script_that_has_exceeded_a_limit_does_not_run_again_in_its_entry() {
     let endless = Operation::Call { slot: slot(), call: &script("while true do end") };
-    let answers = Host::with_limits(SMALL).allowed((0, true), &[endless, endless]);
+    let answers = Host::with_limits(SMALL).allowed(0, true, &[endless, endless]);
     assert!(text(answers[1].reply.as_ref().unwrap()).ends_with("has just exceeded a limit"));
 }
 
@@ -270,7 +266,7 @@ fn with_full_memory_what_brings_no_more_data_runs() {
         script("for i = 1, 290 do redis.call('lpop', '{t}jobs') end"),
         exec(&["DEL {t}old", "DEL {t}jobs"]),
     ] {
-        let answers = host.allowed((0, true), &[Operation::Call { slot: slot(), call: &call }]);
+        let answers = host.allowed(0, true, &[Operation::Call { slot: slot(), call: &call }]);
         let reply = answers[0].reply.as_deref().map(text);
         assert!(reply.is_some_and(|it| !it.contains('-')), "{}", call.escape_ascii());
     }
@@ -293,14 +289,14 @@ fn a_command_beyond_its_allowance_is_refused_alone_or_put_off_with_those_behind_
     let frame = [put(b"a", b"1"), put(b"b", &large), Operation::Delete { key: b"a" }];
     let statuses = |answers: Vec<Answer>| answers.iter().map(|it| it.status).collect::<Vec<_>>();
     let put_off = [Status::Ok, Status::WindowExceeded, Status::WindowExceeded];
-    assert_eq!(statuses(host.allowed((1_000, false), &frame)), put_off);
+    assert_eq!(statuses(host.allowed(1_000, false, &frame)), put_off);
     assert!(host.machine.take_wanted_bytes() > Some(5_000));
     assert_eq!(
-        statuses(host.allowed((1_000, true), &frame)),
+        statuses(host.allowed(1_000, true, &frame)),
         [Status::Ok, Status::MemoryFull, Status::Ok]
     );
     assert_eq!(host.machine.keys(), 0);
-    assert_eq!(statuses(host.allowed((6_000, true), &frame)), [Status::Ok; 3]);
+    assert_eq!(statuses(host.allowed(6_000, true, &frame)), [Status::Ok; 3]);
 }
 
 #[test]
@@ -312,8 +308,7 @@ fn trimming_copies_no_large_elements_and_renaming_hides_nothing() {
     }
     let trims = "for i = 1, 50 do redis.call('rpush', '{t}list', 1, 2, 3, 4, 5, 6, 7) \
                  redis.call('ltrim', '{t}list', 0, 3) end return 1";
-    let answers =
-        host.allowed((0, true), &[Operation::Call { slot: slot(), call: &script(trims) }]);
+    let answers = host.allowed(0, true, &[Operation::Call { slot: slot(), call: &script(trims) }]);
     assert_eq!(answers[0].reply.as_deref().map(text).as_deref(), Some(":1"));
     let renames = "local e = redis.call('lindex', '{t}other', 0) for i = 1, 8 do \
                    redis.call('lset', '{t}other', 0, e) \

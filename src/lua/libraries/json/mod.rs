@@ -95,14 +95,14 @@ fn sparse_array(run: &mut Run, args: Arguments) -> Result {
     let settings = settings(run);
     Ok(args.meter.returns([
         switch(args, &mut settings.sparse_convert, false)?,
-        integer(args, 1, &mut settings.sparse_ratio, (0, INT_MAX))?,
-        integer(args, 2, &mut settings.sparse_safe, (0, INT_MAX))?,
+        integer(args, 1, &mut settings.sparse_ratio, 0, INT_MAX)?,
+        integer(args, 2, &mut settings.sparse_safe, 0, INT_MAX)?,
     ]))
 }
 
 fn one_integer(args: Arguments, setting: &mut usize, max: usize) -> Result {
     at_most(args, 1)?;
-    Ok(args.returns(integer(args, 0, setting, (1, max))?))
+    Ok(args.returns(integer(args, 0, setting, 1, max)?))
 }
 
 fn one_switch(args: Arguments, setting: &mut Switch, allows_null: bool) -> Result {
@@ -119,7 +119,8 @@ fn integer<'a>(
     args: Arguments<'a>,
     index: usize,
     setting: &mut usize,
-    (min, max): (usize, usize),
+    min: usize,
+    max: usize,
 ) -> Result<Value<'a>> {
     if !args.get(index).is_nil() {
         let value = args.int(index)?.try_into().ok().filter(|value| (min..=max).contains(value));

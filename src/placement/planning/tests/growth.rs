@@ -433,8 +433,8 @@ fn lost_spares_count_as_replaced_once_their_stranded_groups_are_forgotten() {
 fn idle_groups_get_their_replicas_back_after_a_recovery_unless_an_operator_chose_them() {
     let mut world = World::gathered(&[4_096; 3], 0);
     let map = world.master.latest().clone();
-    let target = (map.clone(), map.epoch + 1);
-    world.master.reconcile(target, &[], crate::Losses::default(), WallTime(0)).unwrap();
+    let (newest, epoch) = (map.clone(), map.epoch + 1);
+    world.master.reconcile(newest, epoch, &[], crate::Losses::default(), WallTime(0)).unwrap();
     for (group, author) in [(1, None), (2, None), (3, Some("admin"))] {
         let alone =
             Command::SetMembers { group: GroupId(group), members: vec![NodeId(1)], since: 1 };

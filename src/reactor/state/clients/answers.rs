@@ -70,7 +70,8 @@ impl Answers {
     pub(super) fn give(
         &mut self,
         waiting: Waiting,
-        (number, value): (i64, &[u8]),
+        number: i64,
+        value: &[u8],
         context: Context,
         replies: &mut Replies,
     ) {
@@ -90,7 +91,7 @@ impl Answers {
         replies: &mut Replies,
     ) {
         let head = context.head(waiting.request, outcome);
-        replies.send_refusal(waiting.origin, (&head, detail), &mut self.builder);
+        replies.send_refusal(waiting.origin, &head, detail, &mut self.builder);
     }
 
     /// Refuses a frame, and names the groups to ask for those of its slots that are `elsewhere`.
@@ -114,5 +115,5 @@ type SlotLocator<'a> = (&'a GroupState, &'a ShardMap);
 
 /// The number in a `WrongSlot` answer: the group to ask instead, or 0 if that is not known.
 fn whom_to_ask((slots, map): SlotLocator<'_>, group: GroupId, slot: Option<Slot>) -> i64 {
-    slot.map_or(0, |slot| slots.whom_to_ask((group, slot), map).0.into())
+    slot.map_or(0, |slot| slots.whom_to_ask(group, slot, map).0.into())
 }

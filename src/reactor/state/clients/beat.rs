@@ -68,7 +68,7 @@ impl Beat {
 
     /// Notes a request of `length` bytes that needs a round. `wall` is the wall clock at `now`.
     #[inline]
-    pub(crate) fn note(&mut self, (now, wall): (Time, WallTime), origin: Origin, length: usize) {
+    pub(crate) fn note(&mut self, now: Time, wall: WallTime, origin: Origin, length: usize) {
         // A request that comes while a beat is due goes with those that have waited for it.
         let Some(period) = self.period.filter(|_| self.due.is_none_or(|due| now < due)) else {
             return;

@@ -131,7 +131,7 @@ impl Outbox {
     ) {
         let Self { answers, replies } = self;
         match result {
-            Ok((number, value)) => answers.give(waiting, (number, &value), context, replies),
+            Ok((number, value)) => answers.give(waiting, number, &value, context, replies),
             Err((outcome, why)) => answers.refuse(waiting, outcome, Some(why), context, replies),
         }
     }

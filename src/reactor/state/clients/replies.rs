@@ -66,7 +66,8 @@ impl Replies {
     pub(super) fn send_refusal(
         &mut self,
         origin: Origin,
-        (head, detail): (&ReplyHead, Option<&str>),
+        head: &ReplyHead,
+        detail: Option<&str>,
         builder: &mut ReplyBuilder,
     ) {
         if is_local(origin.connection) {

@@ -47,7 +47,8 @@ impl Waits {
     /// Returns false if the call is no wait: a script can reply anything.
     pub(super) fn add(
         &mut self,
-        (group, token): (GroupId, u64),
+        group: GroupId,
+        token: u64,
         origin: Origin,
         operation: kv::Operation<'_>,
         now: WallTime,

@@ -72,7 +72,7 @@ impl Moves {
                 self.giving.pulled(view, taker, wanted, now, &mut effects);
             }
             Message::Offer { epoch, group, slots } => {
-                view.expect((group, epoch), &slots, &mut effects);
+                view.expect(group, epoch, &slots, &mut effects);
                 self.gaining.offered(group, &slots, now);
                 self.gaining.go_on(view, now, &mut effects);
             }
@@ -81,14 +81,14 @@ impl Moves {
                 self.gaining.piece(view, epoch, bytes, now, &mut effects);
             }
             Message::RoomWanted { slot, arrival, bytes, .. } => {
-                self.gaining.room_wanted(view, (slot, arrival, bytes), now, &mut effects);
+                self.gaining.room_wanted(view, slot, arrival, bytes, now, &mut effects);
             }
             Message::ArrivalUnknown { slot, arrival, .. } => {
-                self.gaining.unknown(view, (slot, arrival), &mut effects);
+                self.gaining.unknown(view, slot, arrival, &mut effects);
             }
             Message::TakenAsked { epoch, group, slots } => {
                 let awaited = view.judged(&slots, epoch, Verdict::Awaited);
-                view.expect((group, epoch), &awaited, &mut effects);
+                view.expect(group, epoch, &awaited, &mut effects);
                 self.gaining.hurry(view, &awaited, now, &mut effects);
                 tell_verdicts(view, (group, epoch), &slots, &mut effects);
             }

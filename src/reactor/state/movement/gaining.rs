@@ -146,7 +146,9 @@ impl Gaining {
     pub(super) fn room_wanted(
         &mut self,
         view: View<'_>,
-        (slot, arrival, bytes): (Slot, Index, u64),
+        slot: Slot,
+        arrival: Index,
+        bytes: u64,
         now: Time,
         effects: &mut MoveEffects,
     ) {
@@ -164,7 +166,8 @@ impl Gaining {
     pub(super) fn unknown(
         &self,
         view: View<'_>,
-        (slot, arrival): (Slot, Index),
+        slot: Slot,
+        arrival: Index,
         effects: &mut MoveEffects,
     ) {
         let present = match view.machine.slot_state(slot) {

@@ -199,7 +199,7 @@ impl Giving {
                 }
                 (export.wanted, export.room, export.used_at) = (Some(next), room, now);
             }
-            None if next > 0 => return Self::say_unknown(view, (slot, arrival), effects),
+            None if next > 0 => return Self::say_unknown(view, slot, arrival, effects),
             None => {
                 let export = Export {
                     taker: taker.group,
@@ -316,7 +316,7 @@ impl Giving {
             Answer::Nothing => {}
             Answer::Unknown => {
                 self.exports.remove(&slot);
-                return Self::say_unknown(view, (slot, arrival), effects);
+                return Self::say_unknown(view, slot, arrival, effects);
             }
         }
         export.wanted = None;
@@ -357,7 +357,7 @@ impl Giving {
             || self.turns.knows(taker, slot, now)
     }
 
-    fn say_unknown(view: View<'_>, (slot, arrival): (Slot, Index), effects: &mut MoveEffects) {
+    fn say_unknown(view: View<'_>, slot: Slot, arrival: Index, effects: &mut MoveEffects) {
         if let Some(Leg { group, epoch }) = handover_of(view, slot) {
             effects.send(group, &Message::ArrivalUnknown { epoch, slot, arrival });
         }

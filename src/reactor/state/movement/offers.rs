@@ -107,7 +107,8 @@ impl View<'_> {
     /// state expects another source.
     pub(super) fn expect(
         self,
-        (holder, epoch): (GroupId, u64),
+        holder: GroupId,
+        epoch: u64,
         slots: &[SlotRun],
         effects: &mut MoveEffects,
     ) {

@@ -212,7 +212,7 @@ impl Hosted<'_> {
                     emptied: ranges(emptied),
                     torn: ranges(torn),
                 };
-                self.shard_master.reconcile(self.machine, (map, epoch), &abandoned, losses);
+                self.shard_master.reconcile(self.machine, map, epoch, &abandoned, losses);
             }
             _ => return Err(Unfit::Unknown),
         }
@@ -299,7 +299,7 @@ impl Hosted<'_> {
             }
         }
         self.slots.settle_members(born);
-        self.slots.adopt(epoch, (&owned, &lost), self.machine);
+        self.slots.adopt(epoch, &owned, &lost, self.machine);
         self.write_annex();
         Ok(())
     }

@@ -250,7 +250,7 @@ impl GroupState {
     }
 
     /// Whom to ask for a slot that `group`, whose state this is, does not serve; 0 if that is not known.
-    pub(crate) fn whom_to_ask(&self, (group, slot): (GroupId, Slot), map: &ShardMap) -> GroupId {
+    pub(crate) fn whom_to_ask(&self, group: GroupId, slot: Slot, map: &ShardMap) -> GroupId {
         let source = self.source_of(slot).filter(|_| self.arriving.contains(&slot));
         if self.has_adopted() {
             // Freeze numbers rise from taker to taker, so following takers ends at the slot's
@@ -267,7 +267,7 @@ impl GroupState {
         // Once the slot is dropped here it may have moved on, and be on its way back.
         let leaves = self.leaving.contains(&slot) || map.epoch < self.epoch;
         let target = || self.target_of(slot).filter(|_| leaves);
-        let owner = || map.whom_to_ask(slot, (group, self.epoch));
+        let owner = || map.whom_to_ask(slot, group, self.epoch);
         source.or_else(target).or_else(owner).unwrap_or(NOBODY)
     }
 
@@ -285,7 +285,7 @@ impl GroupState {
     /// Begins a later epoch, whatever is left of this one. `owned`: all slots that it gives the
     /// group, each with its likely holder. `lost`: the owners of other slots, among them all that
     /// are in `machine`.
-    pub(super) fn adopt(&mut self, epoch: u64, (owned, lost): (&Legs, &Legs), machine: &Machine) {
+    pub(super) fn adopt(&mut self, epoch: u64, owned: &Legs, lost: &Legs, machine: &Machine) {
         assert!(epoch > self.epoch, "epoch {epoch} adopted in {}", self.epoch);
         let is_away = |(slot, _): &(Slot, Leg)| !machine.served_slots().contains(*slot);
         let mut gone: BTreeMap<Slot, Leg> = self.gone.iter().filter(is_away).collect();

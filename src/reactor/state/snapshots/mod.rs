@@ -143,7 +143,8 @@ impl Snapshots {
     pub(crate) fn measure<'a>(
         &mut self,
         now: Time,
-        (state, pages): (&impl Fn(GroupId) -> Option<&'a Machine>, &Range<usize>),
+        state: &impl Fn(GroupId) -> Option<&'a Machine>,
+        pages: &Range<usize>,
         costs: &mut Vec<Cost>,
     ) {
         // A received state is not measured, because nothing writes to it.
@@ -158,7 +159,7 @@ impl Snapshots {
                 is_kept: true,
             });
         }
-        self.sendings.measure(now, (state, pages), costs);
+        self.sendings.measure(now, state, pages, costs);
     }
 
     /// Whether a snapshot is being written.

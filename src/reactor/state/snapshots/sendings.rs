@@ -218,7 +218,8 @@ impl Sendings {
     pub(super) fn measure<'a>(
         &mut self,
         now: Time,
-        (state, pages): (&impl Fn(GroupId) -> Option<&'a Machine>, &Range<usize>),
+        state: &impl Fn(GroupId) -> Option<&'a Machine>,
+        pages: &Range<usize>,
         costs: &mut Vec<Cost>,
     ) {
         for (key @ &(group, to), Sending { stream, heard_at, .. }) in &mut self.in_flight {
@@ -243,7 +244,8 @@ impl Sendings {
         &mut self,
         now: Time,
         (group, to): (GroupId, NodeId),
-        (transfer, term): (u64, Term),
+        transfer: u64,
+        term: Term,
         stream: SnapshotStream,
         election_timeout: Micros,
     ) {

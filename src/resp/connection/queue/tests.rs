@@ -32,8 +32,8 @@ fn write_of(key: &str, place: u64) -> Pending {
 fn batch_of<'a>(keys: impl IntoIterator<Item = &'a str>) -> Queue {
     let mut queue = Queue::default();
     for (key, place) in keys.into_iter().zip(0..) {
-        let own = (Slot::of_key(key.as_bytes()), Some(key.as_bytes()));
-        queue.push((write_of(key, place), true), own, |calls| calls.push(0));
+        let (slot, plain_key) = (Slot::of_key(key.as_bytes()), Some(key.as_bytes()));
+        queue.push(write_of(key, place), true, slot, plain_key, |calls| calls.push(0));
     }
     queue.check_invariants(true);
     queue

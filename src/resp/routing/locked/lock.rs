@@ -84,7 +84,8 @@ impl PipelineLock {
     pub(super) fn maybe_add(
         &mut self,
         view: &View,
-        (connection, queue): (ConnectionId, &Queue),
+        connection: ConnectionId,
+        queue: &Queue,
         count: usize,
     ) -> bool {
         let commands = queue.iter().take(count);

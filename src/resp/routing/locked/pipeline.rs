@@ -101,7 +101,7 @@ impl Pipeline {
 
     pub(super) fn send_plain(&mut self, cx: &mut Context, queue: &mut Queue, count: usize) {
         cx.calls.core.share_stream(true);
-        self.send_first(cx, queue, (&[], count), Queued::reads);
+        self.send_first(cx, queue, &[], count, Queued::reads);
         cx.calls.core.share_stream(false);
     }
 
@@ -119,7 +119,7 @@ impl Pipeline {
         for (at, command) in queue.iter().take(count).enumerate() {
             let group = cx.view.group_of(command.slot);
             self.ages.push_back(Age { known: (group, known(group)), lookups: 0, reply: None });
-            send(cx, (Sequenced::Aged(at), command), (&head, queue.call_of(command)), true);
+            send(cx, Sequenced::Aged(at), command, &head, queue.call_of(command), true);
         }
     }
 
@@ -127,8 +127,10 @@ impl Pipeline {
     /// `is_written` under the same lock goes through the log, where it keeps its place among those writes.
     pub(super) fn send_locked(
         &mut self,
-        (cx, queue): (&mut Context, &mut Queue),
-        (nonce, parts): (u64, Vec<usize>),
+        cx: &mut Context,
+        queue: &mut Queue,
+        nonce: u64,
+        parts: Vec<usize>,
         asked: usize,
         is_written: impl Fn(Slot) -> bool,
     ) {
@@ -138,7 +140,7 @@ impl Pipeline {
         self.unlocked_runs = if is_refused && self.is_starved() { SERIAL_MAX + 1 } else { 0 };
         self.refusals = if is_refused && !self.is_starved() { self.refusals + 1 } else { 0 };
         self.locked = Some((nonce, parts));
-        self.send_first(cx, queue, (&head, count), |it| it.reads() && !is_written(it.slot));
+        self.send_first(cx, queue, &head, count, |it| it.reads() && !is_written(it.slot));
     }
 
     /// Sends the first `count` commands behind `head`, each as a read if it `stays_out` of the log.
@@ -146,7 +148,8 @@ impl Pipeline {
         &mut self,
         cx: &mut Context,
         queue: &mut Queue,
-        (head, count): (&[u8], usize),
+        head: &[u8],
+        count: usize,
         stays_out: impl Fn(&Queued) -> bool,
     ) {
         queue.begin_round(cx.now);
@@ -154,8 +157,8 @@ impl Pipeline {
         self.sent.reserve(count);
         for at in 0..count {
             let command = queue.pop().expect("the round was chosen from the queue");
-            let call = (head, queue.call_of(&command));
-            send(cx, (Sequenced::Command(at), &command), call, stays_out(&command));
+            let call = queue.call_of(&command);
+            send(cx, Sequenced::Command(at), &command, head, call, stays_out(&command));
             self.sent.push(command.pending);
         }
     }
@@ -177,7 +180,8 @@ impl Pipeline {
     pub(super) fn keep(
         &mut self,
         queue: &mut Queue,
-        (at, reply): (usize, Answered),
+        at: usize,
+        reply: Answered,
         replies: &mut Replies,
     ) -> i64 {
         let Some(age) = self.ages.get_mut(at - self.counted) else { return 0 };
@@ -226,8 +230,10 @@ impl Pipeline {
 /// Submits a queued command's `call` behind `head`.
 fn send(
     cx: &mut Context,
-    (what, command): (Sequenced, &Queued),
-    (head, call): (&[u8], &[u8]),
+    what: Sequenced,
+    command: &Queued,
+    head: &[u8],
+    call: &[u8],
     reads: bool,
 ) {
     let &Queued { pending, slot, .. } = command;

@@ -73,7 +73,8 @@ impl Sequencer {
     pub(crate) fn take(
         &mut self,
         connections: &mut Connections,
-        (call, sent): (Sequenced, Pending),
+        call: Sequenced,
+        sent: Pending,
         outcome: &Outcome<'_>,
         now: Time,
     ) -> Option<Pending> {
@@ -135,8 +136,7 @@ impl Sequencer {
             unreachable!("`take` hands back no other: {call:?}")
         };
         let pipeline = self.pipelines.get_mut(&connection).expect("it is in flight");
-        let lookups =
-            pipeline.keep(connections.queue_of(connection), (at, reply), &mut self.replies);
+        let lookups = pipeline.keep(connections.queue_of(connection), at, reply, &mut self.replies);
         self.is_due |= !self.replies.is_empty();
         self.end_command(connections, connection);
         lookups
@@ -163,7 +163,7 @@ impl Sequencer {
         let mut locks = std::mem::take(&mut self.locks);
         locks.retain(|&nonce, lock| {
             if lock.advance(cx) {
-                self.send_locked(cx, shared, (nonce, lock));
+                self.send_locked(cx, shared, nonce, lock);
             }
             !lock.release(cx)
         });
@@ -222,7 +222,7 @@ impl Sequencer {
             is_queued.then(|| ticket_of(shared.next_since(cx.now, cx.wall_time()).0, nonce));
         let mut lock = PipelineLock::new(nonce, ticket);
         self.waiting.retain(|&(it, count)| {
-            !(is_meant(it) && lock.maybe_add(&cx.view, (it, cx.connections.queue_of(it)), count))
+            !(is_meant(it) && lock.maybe_add(&cx.view, it, cx.connections.queue_of(it), count))
         });
         lock.ask(cx);
         self.locks.insert(nonce, lock);
@@ -242,7 +242,8 @@ impl Sequencer {
         &mut self,
         cx: &mut Context,
         shared: &Coordination,
-        (nonce, lock): (u64, &mut PipelineLock),
+        nonce: u64,
+        lock: &mut PipelineLock,
     ) {
         let (members, mut written) = (std::mem::take(&mut lock.members), SlotSet::new());
         for (connection, parts) in &members {
@@ -257,7 +258,7 @@ impl Sequencer {
                 lock.admit(cx, queue, &mut parts, is_written);
                 shared.count(|it| it.conflicts += u64::from(parts.len() < count));
                 self.ready.extend(parts.is_empty().then_some(connection));
-                pipeline.send_locked((cx, queue), (nonce, parts), count, is_written);
+                pipeline.send_locked(cx, queue, nonce, parts, count, is_written);
             });
             if lock.ticket.is_none()
                 && self.pipelines[&connection].in_flight > 0

@@ -53,6 +53,6 @@ impl Router {
         let watcher = watcher.map(|it| (it.slot, it.id.as_bytes())).expect("it was invited");
         let seat = Seat { watcher, earlier: command.keys[..earlier].to_vec() }.encode();
         let call = if command.moves() { command.whole(&[]) } else { command.pop_from(&[key]) };
-        looks_again(join(cx, state, command.command, (Slot::of_key(key), seat), call))
+        looks_again(join(cx, state, command.command, Slot::of_key(key), seat, call))
     }
 }

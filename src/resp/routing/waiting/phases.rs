@@ -46,7 +46,7 @@ impl Router {
                 outwait(cx, state, command)
             }
             (WaitPhase::Serving(position), Some(Err(_))) => {
-                self.try_up_to(cx, state, command, (position, false))
+                self.try_up_to(cx, state, command, position, false)
             }
             (_, Some(Err(error))) => state.fail(&error.to_string()),
             (WaitPhase::Resolving, Some(Ok(reply))) => {
@@ -74,7 +74,7 @@ impl Router {
                 end(state, Ending::Timeout)
             }
             (WaitPhase::Looking, Some(Ok(found))) if let Ok(position) = found[..].try_into() => {
-                self.try_up_to(cx, state, command, (u32::from_le_bytes(position) as usize, false))
+                self.try_up_to(cx, state, command, u32::from_le_bytes(position) as usize, false)
             }
             (WaitPhase::Looking | WaitPhase::Trying { is_whole: true }, _) => {
                 self.watch(cx, state, command)
@@ -106,7 +106,7 @@ impl Router {
         }
         // Trying at once lets busy workers share their commits. A look would wait for the locks of the last pop.
         match command.keys.iter().position(|key| Some(Slot::of_key(key)) == last) {
-            Some(position @ 1..) => self.try_up_to(cx, state, command, (position, false)),
+            Some(position @ 1..) => self.try_up_to(cx, state, command, position, false),
             _ => self.look(cx, state, command),
         }
     }
@@ -144,7 +144,7 @@ impl Router {
         (wait.phase, wait.has_waited) = (WaitPhase::Watching, true);
         match (watchers::take_wakeup(cx, wait, command), left) {
             (Wakeup::Ready(position, serves), _) => {
-                self.try_up_to(cx, state, command, (position, serves))
+                self.try_up_to(cx, state, command, position, serves)
             }
             (Wakeup::Invited(position), Some(_)) => self.join_line(cx, state, command, position),
             (Wakeup::Failed(error), _) => state.fail(&error.to_string()),

@@ -54,7 +54,7 @@ impl Router {
         command: &BlockingCommand<'_>,
     ) -> Verdict {
         let work = whole(wait_in(state), command);
-        self.try_work(cx, state, (command, WaitPhase::Trying { is_whole: true }), work)
+        self.try_work(cx, state, command, WaitPhase::Trying { is_whole: true }, work)
     }
 
     /// Runs the command a last time, at its timeout. The outcome is the reply.
@@ -65,7 +65,7 @@ impl Router {
         command: &BlockingCommand<'_>,
     ) -> Verdict {
         let work = whole(wait_in(state), command);
-        self.try_work(cx, state, (command, WaitPhase::Concluding), work)
+        self.try_work(cx, state, command, WaitPhase::Concluding, work)
     }
 
     /// Tries the command because the key at `position` has an element. A pop takes from an earlier key if that has one too.
@@ -75,12 +75,13 @@ impl Router {
         cx: &mut Context,
         state: &mut Connection,
         command: &BlockingCommand<'_>,
-        (position, serves): (usize, bool),
+        position: usize,
+        serves: bool,
     ) -> Verdict {
         if command.moves() && serves {
             let work = whole(wait_in(state), command);
             let work = Work { primary: Some(work.slots[0]), ..work };
-            return self.try_work(cx, state, (command, WaitPhase::Serving(position)), work);
+            return self.try_work(cx, state, command, WaitPhase::Serving(position), work);
         }
         if !command.pops() {
             return self.try_whole(cx, state, command);
@@ -91,7 +92,7 @@ impl Router {
         let slots: Vec<_> = keys.iter().map(|key| Slot::of_key(key)).collect();
         if let ([slot], None) = (&slots[..], command.once) {
             wait_in(state).phase = phase;
-            return looks_again(block(cx, state, command.command, (*slot, false), &call));
+            return looks_again(block(cx, state, command.command, *slot, false, &call));
         }
         // With the element in the primary slot, the draft is always right, and the pops of many workers share a commit.
         let primary = slots.last().copied();
@@ -99,7 +100,8 @@ impl Router {
         self.try_work(
             cx,
             state,
-            (command, phase),
+            command,
+            phase,
             Work { primary, ..Work::command(call, slots, Traits::empty()) },
         )
     }
@@ -108,7 +110,8 @@ impl Router {
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
-        (command, phase): (&BlockingCommand<'_>, WaitPhase),
+        command: &BlockingCommand<'_>,
+        phase: WaitPhase,
         mut work: Work,
     ) -> Verdict {
         if let Some([key, token, sequence]) = command.once {

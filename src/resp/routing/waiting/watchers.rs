@@ -116,7 +116,8 @@ pub(super) fn renew(cx: &mut Context, connection: ConnectionId, wait: &mut WaitA
 /// the client's guest is cancelled, so that the command can act on the news.
 pub(crate) fn note_watcher(
     cx: &mut Context,
-    (connection, ticket): (ConnectionId, usize),
+    connection: ConnectionId,
+    ticket: usize,
     outcome: Result<Vec<u8>, Failure>,
 ) {
     cx.calls.core.hurry(ticket as u64, false);

@@ -73,7 +73,8 @@ impl Group {
     pub fn pending_since<'a>(
         self,
         stream: &'a Collection<'a>,
-        (owner, first): (Option<ConsumerId>, StreamId),
+        owner: Option<ConsumerId>,
+        first: StreamId,
         time_ms: Option<u64>,
     ) -> Box<dyn Iterator<Item = (StreamId, Delivery)> + 'a> {
         let with_delivery = move |id| Some((id, self.delivery(stream, id)?));

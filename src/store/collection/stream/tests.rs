@@ -65,7 +65,7 @@ fn compare(stream: &Collection<'_>, group: Group, model: &Pending, random: &mut 
     let time_ms = random.u64(..40) << 30;
     for owner in [None, Some(owner)] {
         let is_old = |it: &(StreamId, Delivery)| it.1.time_ms <= time_ms;
-        let found = group.pending_since(stream, (owner, first), Some(time_ms));
+        let found = group.pending_since(stream, owner, first, Some(time_ms));
         let its = later().filter(|it| owner.is_none_or(|owner| it.1.owner == owner));
         assert!(found.filter(is_old).eq(its.filter(is_old)));
     }
@@ -253,7 +253,7 @@ fn malformed_records_and_entries_cause_no_panic() {
             stream.remove_entry(id);
         }
         group.oldest(&stream).for_each(drop);
-        group.pending_since(&stream, (None, StreamId::ZERO), Some(1 << 40)).for_each(drop);
+        group.pending_since(&stream, None, StreamId::ZERO, Some(1 << 40)).for_each(drop);
         stream.add_entry(StreamId::new(99, 0), &[b"f", b"v"], rules);
         assert!(stream.entries_in(stream.entries(), false).all(|it| it.fields.count() > 0));
         assert_eq!(stream.to_rdb().stream_state().groups.len(), 1);

@@ -206,17 +206,15 @@ fn the_largest_state_fits_where_it_is_kept() {
         GroupId(most + 1),
         &UserTable { version: 1, bytes: vec![0; USER_TABLE_MAX] },
         None,
-        (
-            &Policy {
-                zones: (1..=256).map(|id| (NodeId(id), "z".repeat(63))).collect(),
-                ..Policy::default()
-            },
-            &Catalogue {
-                schedule: None,
-                began_ms: None,
-                backups: vec![BackupEntry { location: "l".repeat(1_024), ..backup() }; 1_000],
-            },
-        ),
+        &Policy {
+            zones: (1..=256).map(|id| (NodeId(id), "z".repeat(63))).collect(),
+            ..Policy::default()
+        },
+        &Catalogue {
+            schedule: None,
+            began_ms: None,
+            backups: vec![BackupEntry { location: "l".repeat(1_024), ..backup() }; 1_000],
+        },
     );
     assert!(bytes.len() < ANNEX_MAX, "{} bytes, and {ANNEX_MAX} fit", bytes.len());
 }

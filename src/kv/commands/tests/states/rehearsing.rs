@@ -23,7 +23,7 @@ struct Gateway {
 
 /// Returns when the call's last step is answered, with its reply unless it has met a limit.
 pub(super) fn rehearse(groups: &mut Groups, call: Vec<u8>) -> Option<Vec<u8>> {
-    lead(groups, Gateway::default(), (Method::Rehearsed, &SLOTS[..1]), call)
+    lead(groups, Gateway::default(), Method::Rehearsed, &SLOTS[..1], call)
 }
 
 /// Like [`rehearse`], but the call begins as a draft, in a cluster of two groups. The primary is the last of `SLOTS`, which
@@ -31,18 +31,14 @@ pub(super) fn rehearse(groups: &mut Groups, call: Vec<u8>) -> Option<Vec<u8>> {
 pub(super) fn delegate(groups: &mut Groups, call: Vec<u8>, is_beside: bool) -> Option<Vec<u8>> {
     let slots: Vec<_> = SLOTS.iter().rev().copied().collect();
     let beside_primary = slots[..if is_beside { slots.len() } else { 1 }].to_vec();
-    lead(
-        groups,
-        Gateway { beside_primary, ..Gateway::default() },
-        (Method::Delegated, &slots),
-        call,
-    )
+    lead(groups, Gateway { beside_primary, ..Gateway::default() }, Method::Delegated, &slots, call)
 }
 
 fn lead(
     groups: &mut Groups,
     mut gateway: Gateway,
-    (method, slots): (Method, &[Slot]),
+    method: Method,
+    slots: &[Slot],
     call: Vec<u8>,
 ) -> Option<Vec<u8>> {
     let how = Start { since: WallTime(2), method, is_woken: false, is_shared: false };

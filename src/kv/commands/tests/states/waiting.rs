@@ -24,7 +24,7 @@ fn meet_states(request: &Request, random: &mut Rng) {
     for disturbance in states_of(request, random).into_iter().filter_map(|state| state.1) {
         for step in ["RENEW", "CANCEL", "RETURN"] {
             for is_early in [false, true] {
-                meet(request, random.usize(..request.key_count()), (disturbance, is_early), step);
+                meet(request, random.usize(..request.key_count()), disturbance, is_early, step);
             }
         }
     }
@@ -46,7 +46,7 @@ fn prepare(request: &Request) -> Groups {
 }
 
 /// `key` gets the elements. The disturbance begins before that if it `is_early`, and otherwise before the `step`.
-fn meet(request: &Request, key: usize, (disturbance, is_early): (Disturbance, bool), step: &str) {
+fn meet(request: &Request, key: usize, disturbance: Disturbance, is_early: bool, step: &str) {
     let _named = Named((key, disturbance, is_early, step));
     let [mut groups, mut undisturbed] = [(); 2].map(|()| prepare(request));
     let call = request.call(&groups, 0);

@@ -111,7 +111,7 @@ impl Answers {
             hosted.machine.begin_entry(entry.index, entry.term, entry.timestamp);
         }
         allow(hosted.machine, &entry.payload);
-        self.apply_from(hosted, applying, (At::default(), None), replies)
+        self.apply_from(hosted, applying, At::default(), None, replies)
     }
 
     /// Goes on with a suspended entry, until it ends or the slice does.
@@ -124,7 +124,7 @@ impl Answers {
     ) -> Option<EntryRest> {
         let entry = applying.entry;
         let _entered = Entered::new(id_of(hosted.group, entry), &entry.payload, rest.position);
-        self.apply_from(hosted, applying, (rest.at, Some(rest.task)), replies)
+        self.apply_from(hosted, applying, rest.at, Some(rest.task), replies)
     }
 
     /// Applies an entry's frames from `at` on. `task`: the suspended task of that frame, if it was
@@ -133,7 +133,8 @@ impl Answers {
         &mut self,
         mut hosted: Hosted<'_>,
         applying: Applying<'_>,
-        (mut at, mut task): (At, Option<Suspended<Executed>>),
+        mut at: At,
+        mut task: Option<Suspended<Executed>>,
         replies: &mut Replies,
     ) -> Option<EntryRest> {
         let Applying { entry, waiting, context } = applying;
@@ -142,7 +143,7 @@ impl Answers {
                 hosted.obey(&frame);
             } else if frame.kind != FrameKind::Allowance {
                 let head =
-                    match self.apply_frame(&mut hosted, applying, &frame, (&mut at, task.take())) {
+                    match self.apply_frame(&mut hosted, applying, &frame, &mut at, task.take()) {
                         Progress::Done(head) => head,
                         Progress::Suspended(task) => {
                             return Some(EntryRest {
@@ -179,14 +180,15 @@ impl Answers {
         hosted: &mut Hosted<'_>,
         applying: Applying<'_>,
         frame: &Frame<'_>,
-        (at, task): (&mut At, Option<Suspended<Executed>>),
+        at: &mut At,
+        task: Option<Suspended<Executed>>,
     ) -> Progress<ReplyHead, Suspended<Executed>> {
         let mut head = applying.context.head(0, Outcome::Ok);
         match parse_request(frame) {
             // The frame was proposed before its leader had applied the `Recovered` order.
             Ok(Request::Write(_)) if hosted.slots.is_fenced() => head.outcome = Outcome::NotLeader,
             Ok(Request::Write(batch)) => {
-                head.outcome = match self.apply_batch(hosted, applying, &batch, (*at, task)) {
+                head.outcome = match self.apply_batch(hosted, applying, &batch, *at, task) {
                     Progress::Done(result) => self.outcome_of_batch(result),
                     Progress::Suspended(task) => return Progress::Suspended(task),
                 };
@@ -216,7 +218,8 @@ impl Answers {
         hosted: &mut Hosted<'_>,
         Applying { entry, waiting, .. }: Applying<'_>,
         batch: &WriteBatch<'_>,
-        (at, task): (At, Option<Suspended<Executed>>),
+        at: At,
+        task: Option<Suspended<Executed>>,
     ) -> Progress<Result<(), SessionError>, Suspended<Executed>> {
         let Hosted { group, machine, slots, map, .. } = hosted;
         let origin = waiting.get(at.ordinal as usize).map(|waiting| waiting.origin);
@@ -232,8 +235,10 @@ impl Answers {
                 let recipient = recipient(machine);
                 return Progress::Done(execute(
                     machine,
-                    (batch, &[]),
-                    (first, &[]),
+                    batch,
+                    &[],
+                    first,
+                    &[],
                     |command, answer| {
                         self.counters.deduplicated += u64::from(answer.repeated);
                         if let Some(recipient) = &recipient {
@@ -242,9 +247,7 @@ impl Answers {
                     },
                 ));
             }
-            None => {
-                start(machine, (entry, at.offset), (first, skipped().collect()), origin.is_some())
-            }
+            None => start(machine, entry, at.offset, first, skipped().collect(), origin.is_some()),
         };
         let Executed { result, answers, repeated } = match progress {
             Progress::Done(executed) => executed,
@@ -282,7 +285,7 @@ impl Answers {
             _ => {
                 if let Some(kv::Notice { token, .. }) = reply.and_then(kv::Notice::read)
                     && let Some(command) = command
-                    && self.waits.add((group, token), origin, command.operation, time)
+                    && self.waits.add(group, token, origin, command.operation, time)
                 {
                     (row.status, row.number) = (Status::Waiting, token.cast_signed());
                 }
@@ -317,8 +320,10 @@ fn is_brief(batch: &WriteBatch<'_>) -> bool {
 /// Starts a task that executes the frame at `offset` of an entry.
 fn start(
     machine: &mut Machine,
-    (entry, offset): (&raft::Entry, usize),
-    (first, skipped): (Place, Vec<CommandId>),
+    entry: &raft::Entry,
+    offset: usize,
+    first: Place,
+    skipped: Vec<CommandId>,
     is_awaited: bool,
 ) -> Sliced<Executed> {
     let payload = entry.payload.clone();
@@ -331,7 +336,7 @@ fn start(
         let mut repeated = 0;
         let call = batch.operations().find(|it| it.kind == OperationKind::Call);
         let terms = call.map(|call| call.expected).unwrap_or_default();
-        let result = execute(machine, (&batch, terms), (first, &skipped), |_, answer| {
+        let result = execute(machine, &batch, terms, first, &skipped, |_, answer| {
             repeated += u64::from(answer.repeated);
             if is_awaited {
                 answers.push(answer);
@@ -346,8 +351,10 @@ fn start(
 /// limits. `skipped`: the commands of the entry that are refused instead.
 fn execute<'b>(
     machine: &mut Machine,
-    (batch, terms): (&WriteBatch<'b>, &[u8]),
-    (first, skipped): (Place, &[CommandId]),
+    batch: &WriteBatch<'b>,
+    terms: &[u8],
+    first: Place,
+    skipped: &[CommandId],
     mut tell: impl FnMut(Option<kv::Command<'b>>, kv::Answer),
 ) -> Result<(), SessionError> {
     if batch.session == SUSPENDING {
@@ -378,7 +385,7 @@ fn execute<'b>(
     } else if skipped.is_empty() {
         session.apply_all(first, commands, tell);
     } else {
-        execute_skipping(&mut session, batch, (first, skipped), &mut tell);
+        execute_skipping(&mut session, batch, first, skipped, &mut tell);
     }
     current_entry::set_position(None);
     Ok(())
@@ -390,7 +397,8 @@ fn execute<'b>(
 fn execute_skipping<'b>(
     session: &mut kv::Batch<'_>,
     batch: &WriteBatch<'b>,
-    (first, skipped): (Place, &[CommandId]),
+    first: Place,
+    skipped: &[CommandId],
     mut tell: impl FnMut(Option<kv::Command<'b>>, kv::Answer),
 ) {
     for (operation, position) in batch.operations().zip(first.position..) {

@@ -53,7 +53,8 @@ impl Answers {
     /// applied. With `rest`, goes on with the suspended frame, and begins no other.
     pub(crate) fn read(
         &mut self,
-        (machine, locator): (&mut Machine, SlotLocator<'_>),
+        machine: &mut Machine,
+        locator: SlotLocator<'_>,
         now: WallTime,
         (round, mut rest): (&mut Round, Option<ReadRest>),
         context: Context,

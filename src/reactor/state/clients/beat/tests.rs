@@ -24,7 +24,7 @@ fn run(cpu_wait: Micros, offset: u64, requests: &[Request]) -> Vec<u64> {
             begun.resize(k, due.0);
         }
         let origin = Origin { core: None, connection: ConnectionId(connection) };
-        beat.note((Time(now), WallTime(now + offset)), origin, length);
+        beat.note(Time(now), WallTime(now + offset), origin, length);
         if !beat.advance(Time(now)) {
             begun.resize(k + 1, now);
         }

@@ -145,7 +145,7 @@ fn who_asks_for_a_slot_that_is_not_served_is_sent_on() {
     let mut host = Host::new();
     let (from, to) = (GroupId(7), GroupId(8));
     host.entry(&begin(2, vec![run(20, 20, from)], vec![run(3, 3, to)]));
-    let of = |host: &Host, number| host.slots.whom_to_ask((GROUP, slot(number)), &host.map);
+    let of = |host: &Host, number| host.slots.whom_to_ask(GROUP, slot(number), &host.map);
     assert_eq!((of(&host, 20), of(&host, 3)), (from, to));
     let elsewhere = 16_000;
     assert_eq!(of(&host, elsewhere), OTHER, "whom the map names");

@@ -29,7 +29,7 @@ fn stream(keys: u64) -> SnapshotStream {
 
 fn begun(keys: u64) -> Sendings {
     let mut sendings = Sendings::default();
-    sendings.begin(Time(0), FOLLOWER, (1, TERM), stream(keys), TIMEOUT);
+    sendings.begin(Time(0), FOLLOWER, 1, TERM, stream(keys), TIMEOUT);
     sendings
 }
 
@@ -154,8 +154,7 @@ fn their_number_is_bounded() {
     let is_full = |sendings: &Sendings| sendings.is_full(0, FrozenMax(u64::MAX));
     for follower in 1..=SENDINGS_MAX as u64 {
         assert!(!is_full(&sendings));
-        let name = (follower, TERM);
-        sendings.begin(Time(0), (GROUP, NodeId(follower)), name, stream(1), TIMEOUT);
+        sendings.begin(Time(0), (GROUP, NodeId(follower)), follower, TERM, stream(1), TIMEOUT);
     }
     assert!(is_full(&sendings));
 }
@@ -166,7 +165,7 @@ fn so_is_the_state_that_they_hold_on_to_but_for_one() {
     let max = FrozenMax(bytes_max);
     let mut sendings = Sendings::default();
     assert!(!sendings.is_full(5 * bytes_max, max), "one state of any size can be sent");
-    sendings.begin(Time(0), FOLLOWER, (1, TERM), stream(1), TIMEOUT);
+    sendings.begin(Time(0), FOLLOWER, 1, TERM, stream(1), TIMEOUT);
     let frozen = sendings.frozen_bytes();
     assert!(frozen > 0 && frozen < bytes_max, "a key and what it costs: {frozen}");
     assert!(!sendings.is_full(bytes_max - frozen, max));
@@ -186,15 +185,9 @@ fn a_turn_sends_a_piece_or_two_of_whichever_is_next_until_a_window_is_full() {
     let mut sendings = Sendings::default();
     let mut peers = Peers::default();
     let groups: Vec<GroupId> = (1..=6).map(GroupId).collect();
-    peers.up(Time(0), NodeId(2), (Incarnation(2), 1));
+    peers.up(Time(0), NodeId(2), Incarnation(2), 1);
     for &group in &groups {
-        sendings.begin(
-            Time(0),
-            (group, NodeId(2)),
-            (u64::from(group.0), TERM),
-            stream(12),
-            TIMEOUT,
-        );
+        sendings.begin(Time(0), (group, NodeId(2)), u64::from(group.0), TERM, stream(12), TIMEOUT);
     }
     let widest = *WINDOW_BYTES.end();
     sendings.windows.insert(NodeId(2), Window::new(widest..=widest, TIMEOUT));
