@@ -402,7 +402,7 @@ impl Ledger {
         let mut runs = self.places.get(&group)?.from(from).take_while(|run| run.batch <= durable);
         let first = runs.next().filter(|run| run.first == from)?;
         let (segment, extent) = self.extent(first.batch);
-        let mut stretch = Stretch::new((segment.id, segment.salt), extent, (group, first));
+        let mut stretch = Stretch::new(segment.id, segment.salt, extent, (group, first));
         for run in runs {
             let (segment, extent) = self.extent(run.batch);
             let follows = run.first == stretch.last().next();
@@ -439,7 +439,7 @@ impl Ledger {
         let mut runs: Vec<_> =
             wanted.iter().flat_map(|it| runs_of(it).take_while(is_near)).collect();
         runs.cold_sort_by_key(|(group, run)| (run.batch, *group, run.first));
-        let mut stretch = Stretch::new((segment.id, segment.salt), begin, runs[0]);
+        let mut stretch = Stretch::new(segment.id, segment.salt, begin, runs[0]);
         for &(group, run) in &runs[1..] {
             if !stretch.extend(segment.id, self.extent(run.batch).1, (group, run), bytes_max) {
                 break;
@@ -498,7 +498,7 @@ impl Ledger {
         let extent = |batch| oldest.extents.find(oldest.first_batch, batch).expect("was placed");
         let mut needed = needed.into_iter().map(|((batch, group, _), run)| (batch, (group, run)));
         let (batch, first) = needed.next()?;
-        let mut stretch = Stretch::new((oldest.id, oldest.salt), extent(batch), first);
+        let mut stretch = Stretch::new(oldest.id, oldest.salt, extent(batch), first);
         for (batch, more) in needed {
             if !stretch.extend(oldest.id, extent(batch), more, bytes_max) {
                 break;

@@ -70,6 +70,7 @@ mod snapshot;
 mod strand;
 mod stretch;
 mod superblock;
+pub mod testing;
 mod transcript;
 mod window;
 

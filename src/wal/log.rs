@@ -19,7 +19,7 @@ use super::{
 };
 
 /// A write to perform durably.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Write {
     /// To be given back to [`Log::written`].
     pub write: WriteId,

@@ -49,7 +49,8 @@ pub(super) struct Extent {
 impl Stretch {
     /// The stretch of one batch.
     pub(super) fn new(
-        (segment, salt): (SegmentId, u64),
+        segment: SegmentId,
+        salt: u64,
         extent: Extent,
         (group, run): (GroupId, Run),
     ) -> Self {

@@ -20,9 +20,7 @@ fn started(seed: u64) -> (Cluster, Client, String) {
     cluster.run_until(ROUNDS, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
     let mut client = Client::open(&mut cluster, 1, G1);
     let key = key_of(&cluster, G1, "k");
-    for _ in 0..10 {
-        client.write(&mut cluster, OperationKind::Append, &key, b"x");
-    }
+    client.append_times(&mut cluster, &key, 10, b"x");
     // More than is worth writing again: with no segment to spare, each takes a snapshot at once.
     let (bulk, value) = (key_of(&cluster, G1, "bulk"), vec![b'b'; 900 << 10]);
     for _ in 0..8 {
@@ -30,8 +28,7 @@ fn started(seed: u64) -> (Cluster, Client, String) {
     }
     cluster.live_segments_max = 0;
     for id in cluster.ids() {
-        cluster.crash(id);
-        cluster.start(id);
+        cluster.restart(id);
         cluster.run_until(ROUNDS, |cluster| {
             cluster.is_settled() && status(cluster, id).snapshot_index.0 > 10
         });
@@ -67,9 +64,7 @@ fn damage(cluster: &mut Cluster, id: NodeId) {
 #[test]
 fn equal_replicas_are_found_equal_and_then_left_alone() {
     let (mut cluster, mut client, key) = started(1);
-    for _ in 0..20 {
-        client.write(&mut cluster, OperationKind::Append, &key, b"y");
-    }
+    client.append_times(&mut cluster, &key, 20, b"y");
     cluster.run_until(ROUNDS, |cluster| {
         let leader = cluster.leader(G1).map(|leader| status(cluster, leader));
         leader.is_some_and(|leader| leader.agreed_index == leader.last_index)
@@ -91,16 +86,14 @@ fn a_follower_with_another_state_is_quarantined_and_healed() {
     assert_eq!(reply.outcome, Outcome::NotLeader);
     cluster.run_until(ROUNDS, |cluster| !is_quarantined(cluster, victim));
     client.write(&mut cluster, OperationKind::Append, &key, b"z");
-    cluster.run_until(ROUNDS, |cluster| cluster.is_settled());
-    cluster.assert_replicas_agree();
+    cluster.assert_converges(ROUNDS);
     let reply = client.read(&mut cluster, victim, &key);
     assert_eq!((reply.outcome, reply.answers[0].1.len()), (Outcome::Ok, 11));
 
     // What it holds now is on its disk too.
     let found = divergences(&cluster);
     assert!(found.iter().sum::<u64>() >= 1, "{found:?}");
-    cluster.crash(victim);
-    cluster.start(victim);
+    cluster.restart(victim);
     let leader = cluster.leader(G1).expect("undisturbed");
     client.write(&mut cluster, OperationKind::Append, &key, b"z");
     cluster.run_until(ROUNDS, |cluster| {
@@ -125,8 +118,7 @@ fn a_replica_is_healed_under_load() {
         quarantined |= now;
     }
     assert!(quarantined && !is_quarantined(&cluster, victim));
-    cluster.run_until(ROUNDS, |cluster| cluster.is_settled());
-    cluster.assert_replicas_agree();
+    cluster.assert_converges(ROUNDS);
 }
 
 /// Each attempt costs the leader a whole state: one that cannot be put on the disk is not asked for
@@ -141,16 +133,13 @@ fn a_replica_that_cannot_be_healed_asks_less_and_less_often() {
     cluster.crowded = true;
     cluster.start(victim);
     cluster.run_until(ROUNDS, |cluster| is_quarantined(cluster, victim));
-    for _ in 0..30_000 {
-        cluster.round();
-    }
+    cluster.run_rounds(30_000);
     let attempts = status(&cluster, victim).heal_attempts;
     assert!((5..12).contains(&attempts), "{attempts} in 300 election timeouts");
     cluster.full.clear();
     cluster.run_until(10_000, |cluster| !is_quarantined(cluster, victim));
     client.write(&mut cluster, OperationKind::Append, &key, b"z");
-    cluster.run_until(ROUNDS, |cluster| cluster.is_settled());
-    cluster.assert_replicas_agree();
+    cluster.assert_converges(ROUNDS);
 }
 
 #[test]
@@ -169,8 +158,7 @@ fn a_leader_with_another_state_stops_leading() {
     cluster.run_until(ROUNDS, |cluster| !is_quarantined(cluster, leader));
     let value = client.get(&mut cluster, &key).expect("there");
     assert_eq!(value, [b'x'; 10]);
-    cluster.run_until(ROUNDS, |cluster| cluster.is_settled());
-    cluster.assert_replicas_agree();
+    cluster.assert_converges(ROUNDS);
 }
 
 #[test]
@@ -206,9 +194,7 @@ fn quarantined_and_ahead(
     let other = cluster.ids().into_iter().find(|id| ![leader, victim].contains(id));
     let other = other.expect("three nodes");
     cluster.crash(other);
-    for _ in 0..writes {
-        client.write(cluster, OperationKind::Append, key, b"y");
-    }
+    client.append_times(cluster, key, writes, b"y");
     [leader, victim, other]
 }
 
@@ -227,8 +213,7 @@ fn a_quarantined_replica_with_the_newest_log_passes_it_on() {
         assert_eq!(client.get(&mut cluster, &key).expect("there").len(), 10 + writes + 1);
         cluster.full.clear();
         cluster.run_until(ROUNDS, |cluster| !is_quarantined(cluster, victim));
-        cluster.run_until(ROUNDS, |cluster| cluster.is_settled());
-        cluster.assert_replicas_agree();
+        cluster.assert_converges(ROUNDS);
     }
 }
 

@@ -100,6 +100,5 @@ fn a_batch_happens_whole_or_not_at_all_and_a_retry_says_the_same() {
     let refused = rows(&mut client, &mut cluster, &elsewhere);
     assert_eq!(statuses(&refused), [Status::WrongSlot; 2]);
     assert!(refused.iter().all(|row| row.number == 2), "ask group 2: {refused:?}");
-    cluster.run_until(10_000, |cluster| cluster.is_settled());
-    cluster.assert_replicas_agree();
+    cluster.assert_converges(10_000);
 }

@@ -20,9 +20,7 @@ const SEGMENT_BYTES: usize = 128 << 10;
 const JOIN: PlacementOperation = PlacementOperation::Join { groups: 1, lanes: 1 };
 
 fn started(nodes: u64, seed: u64) -> Cluster {
-    let mut cluster = Cluster::new(nodes, 1, SEGMENT_BYTES, seed);
-    cluster.run_until(1_000, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
-    cluster
+    Cluster::new(nodes, 1, SEGMENT_BYTES, seed).once_led(1)
 }
 
 /// The slots that a group serves by now, by what its leader says.
@@ -75,9 +73,7 @@ fn told_of(view: &ClusterView, group: GroupId) -> SlotSet {
 #[test]
 fn a_group_is_born_with_a_founder_that_was_replaced_before() {
     let mut cluster = started(3, 35);
-    cluster.crash(N2);
-    cluster.wipe(N2);
-    cluster.start(N2);
+    cluster.restart_wiped(N2);
     replace_everywhere(&mut cluster, N3, N2, &[META, G1]);
     cluster.governed(N1, &JOIN);
     cluster.run_until(5_000, |cluster| has_half(cluster, G2));
@@ -85,8 +81,7 @@ fn a_group_is_born_with_a_founder_that_was_replaced_before() {
     cluster.crash(N1);
     cluster.run_until(2_000, |cluster| has_half(cluster, G2));
     cluster.start(N1);
-    cluster.run_until(2_000, |cluster| cluster.is_settled());
-    cluster.assert_replicas_agree();
+    cluster.assert_converges(2_000);
 }
 
 /// Its disk is full, or slow: it cannot keep the map that names the group.
@@ -105,8 +100,7 @@ fn a_group_is_born_without_a_founder_whose_disk_stands_still() {
         assert!(!cluster.holders(G2).contains(&away), "{away} knows nothing of it");
         cluster.held.remove(&away);
         cluster.run_until(5_000, |cluster| cluster.holders(G2).contains(&away));
-        cluster.run_until(2_000, |cluster| cluster.is_settled());
-        cluster.assert_replicas_agree();
+        cluster.assert_converges(2_000);
     }
 }
 
@@ -146,8 +140,7 @@ fn a_group_is_born_without_a_founder_that_lost_its_disk_before_it_heard_of_it() 
     cluster.crash(N1);
     cluster.run_until(2_000, |cluster| has_half(cluster, G2));
     cluster.start(N1);
-    cluster.run_until(2_000, |cluster| cluster.is_settled());
-    cluster.assert_replicas_agree();
+    cluster.assert_converges(2_000);
 }
 
 /// What of its beginning came to the disks or did not is found there; so is what it said.
@@ -162,8 +155,7 @@ fn a_group_is_born_whenever_all_processes_die() {
             cluster.restart_all();
         }
         cluster.run_until(5_000, |cluster| has_half(cluster, G1) && has_half(cluster, G2));
-        cluster.run_until(2_000, |cluster| cluster.is_settled());
-        cluster.assert_replicas_agree();
+        cluster.assert_converges(2_000);
     }
 }
 
@@ -175,7 +167,7 @@ fn clients_are_told_the_former_owner_until_the_new_group_has_a_leader() {
     cluster.held.extend(founders);
     cluster.governed(N1, &JOIN);
     cluster.run_until(1_000, |cluster| cluster.map_of(N1).epoch == 2);
-    (0..500).for_each(|_| cluster.round());
+    cluster.run_rounds(500);
     let founded = cluster.map_of(N1).group(G2).expect("listed").founders.clone();
     assert!(founders.iter().all(|node| founded.contains(node)), "{founded:?}");
     for node in [N1, N2, N3] {

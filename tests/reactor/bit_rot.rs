@@ -35,15 +35,15 @@ impl BitRot {
             return Some(Self { place, mask, refusable: false });
         }
         let mut view = LogView::default();
-        for (&segment, bytes) in &disk.segments {
+        for (&segment, bytes) in &disk.log.files {
             view.push(SegmentView::of(segment, bytes));
         }
         let mut batches: Vec<_> = view.batches().collect();
         batches.sort_by_key(|(_, batch)| batch.number);
         let (segment, at) = match random.u32(0..10) {
             0 => {
-                let segment = random.choice(disk.segments.keys().copied().collect::<Vec<_>>())?;
-                (segment, random.usize(0..disk.segments[&segment].len()))
+                let segment = random.choice(disk.log.files.keys().copied().collect::<Vec<_>>())?;
+                (segment, random.usize(0..disk.log.files[&segment].len()))
             }
             // What was written last is the hardest to tell from what was never finished.
             1..5 => byte_of(&batches[batches.len().saturating_sub(6)..], random)?,
@@ -62,7 +62,7 @@ impl BitRot {
     pub(crate) fn apply(&self, disk: &mut Disk) {
         let byte = match self.place {
             Target::Segment(segment, at) => {
-                &mut disk.segments.get_mut(&segment).expect("chosen")[at]
+                &mut disk.log.files.get_mut(&segment).expect("chosen")[at]
             }
             Target::Snapshot(group, at) => {
                 &mut disk.snapshots.get_mut(&group).expect("chosen").1[at]

@@ -68,6 +68,19 @@ impl Client {
         panic!("{key} is put off again and again");
     }
 
+    /// Appends `value` to `key` in `count` separate writes.
+    pub(crate) fn append_times(
+        &mut self,
+        cluster: &mut Cluster,
+        key: &str,
+        count: usize,
+        value: &[u8],
+    ) {
+        for _ in 0..count {
+            self.write(cluster, OperationKind::Append, key, value);
+        }
+    }
+
     /// Puts many keys with one frame, retried until a leader has applied it.
     pub(crate) fn write_all(&mut self, cluster: &mut Cluster, keys: &[String], value: &[u8]) {
         let (group, session, first) = (self.group, self.session, Sequence(self.sequence + 1));

@@ -13,7 +13,7 @@ const ROUNDS: usize = 20_000;
 const DAY: i64 = 86_400_000_000;
 
 fn rounds(cluster: &mut Cluster, count: usize) {
-    (0..count).for_each(|_| cluster.round());
+    cluster.run_rounds(count);
 }
 
 fn is_calm(cluster: &mut Cluster) -> bool {
@@ -241,8 +241,7 @@ fn keys_keep_their_time_to_live_in_a_group_with_another_log_time() {
 #[test]
 fn a_date_that_is_outdated_when_it_is_applied_is_corrected() {
     let (mut cluster, mut client, _) = started(22);
-    let leader = cluster.leader(G1).expect("undisturbed");
-    let other = cluster.ids().into_iter().find(|&id| id != leader).expect("one of three");
+    let (leader, other) = cluster.leader_and_follower(G1);
     cluster.set_wall(other, DAY);
     rounds(&mut cluster, 1_000);
     cluster.set_wall(leader, DAY);

@@ -1,20 +1,17 @@
 //! The disk of a node: what is on it, what is still owed, and what a start finds.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use sunstar::base::{GroupId, Index, UserTable};
 use sunstar::reactor::{
     Input, LoadedSnapshot, LogRead, LogWrite, RecoverError, Recovered, outlines_beyond,
 };
-use sunstar::wal::{BLOCK, LogConfig, LogError, Recovery, SegmentId};
-
-/// What a disk writes as a whole.
-const SECTOR: usize = 512;
+use sunstar::wal::{LogConfig, LogError, Recovery, SegmentId, Write, testing};
 
 /// What survives a crash.
 #[derive(Clone, Default)]
 pub(crate) struct Disk {
-    pub(crate) segments: BTreeMap<SegmentId, Vec<u8>>,
+    pub(crate) log: testing::Disk,
     pub(crate) snapshots: BTreeMap<GroupId, (u64, Vec<u8>)>,
     /// Snapshots not renamed into place yet.
     pub(super) unfinished: BTreeMap<u64, Vec<u8>>,
@@ -48,19 +45,13 @@ impl Disk {
             return Vec::new();
         };
         let start = usize::try_from(*offset).expect("within a segment");
-        self.segments[segment][start..start + length].to_vec()
+        self.log.files[segment][start..start + length].to_vec()
     }
 
     /// Puts those sectors of a write on the disk that `survives` names.
     pub(super) fn write(&mut self, write: &LogWrite, survives: impl Fn(usize) -> bool) {
-        let segment = self.segments.get_mut(&write.segment).expect("prepared before");
-        let start = usize::try_from(write.offset).expect("within a segment");
-        for (i, sector) in write.bytes.chunks(SECTOR).enumerate() {
-            if survives(i) {
-                let at = start + i * SECTOR;
-                segment[at..at + sector.len()].copy_from_slice(sector);
-            }
-        }
+        let LogWrite { write, segment, offset, ref bytes } = *write;
+        self.log.apply(&Write { write, segment, offset, bytes: bytes.clone() }, survives);
     }
 }
 
@@ -82,13 +73,8 @@ impl Completion {
 
 /// What a start finds on a disk.
 pub(super) fn recover(config: LogConfig, disk: &Disk) -> Result<Recovered, LogError> {
-    let mut recovery = Recovery::new(config).abridged(outlines_beyond(64 << 10));
-    read_log(&mut recovery, disk)?;
-    if let Some(mut second) = recovery.second_reading() {
-        read_log(&mut second, disk)?;
-        recovery = second;
-    }
-    let mut recovered = Recovered { log: recovery.finish()?, ..Recovered::default() };
+    let recovery = Recovery::new(config).abridged(outlines_beyond(64 << 10));
+    let mut recovered = Recovered { log: disk.log.recover_with(recovery)?, ..Recovered::default() };
     for (&group, (index, file)) in &disk.snapshots {
         match LoadedSnapshot::load(file) {
             Ok(loaded) => recovered.snapshots.push(loaded),
@@ -97,16 +83,4 @@ pub(super) fn recover(config: LogConfig, disk: &Disk) -> Result<Recovered, LogEr
         }
     }
     Ok(recovered)
-}
-
-fn read_log(recovery: &mut Recovery, disk: &Disk) -> Result<(), LogError> {
-    let mut ordered = BTreeSet::new();
-    for (&segment, bytes) in &disk.segments {
-        let order = recovery.inspect_head(segment, &bytes[..BLOCK])?;
-        ordered.insert((order.unwrap_or(u64::MAX), segment));
-    }
-    for (_, segment) in ordered {
-        recovery.feed(segment, &disk.segments[&segment])?;
-    }
-    Ok(())
 }

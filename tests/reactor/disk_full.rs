@@ -19,8 +19,7 @@ fn started(seed: u64) -> Cluster {
     // No snapshot gives a segment back.
     cluster.live_segments_max = 1_000;
     for id in cluster.ids() {
-        cluster.crash(id);
-        cluster.start(id);
+        cluster.restart(id);
     }
     cluster.run_until(2_000, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
     cluster
@@ -109,8 +108,7 @@ fn a_snapshot_without_room_gets_that_of_spare_segments() {
     put(&mut cluster, 8 * SEGMENT_BYTES / VALUE.len());
     cluster.live_segments_max = 2;
     for id in cluster.ids() {
-        cluster.crash(id);
-        cluster.start(id);
+        cluster.restart(id);
     }
     let snapshots = |cluster: &Cluster| {
         cluster.groups().iter().map(|(_, group)| group.snapshot_index).min().expect("a group")
@@ -131,8 +129,7 @@ fn a_follower_with_a_full_disk_keeps_room_for_votes_and_catches_up() {
     let mut cluster = started(2);
     let mut client = Client::open(&mut cluster, 1, G1);
     let key = key_of(&cluster, G1, "k");
-    let leader = cluster.leader(G1).expect("started");
-    let follower = cluster.ids().into_iter().find(|id| *id != leader).expect("three nodes");
+    let (leader, follower) = cluster.leader_and_follower(G1);
     fill(&mut cluster, &mut client, &key, &[follower]);
     for _ in 0..300 {
         client.write(&mut cluster, OperationKind::Put, &key, &VALUE);
@@ -144,8 +141,7 @@ fn a_follower_with_a_full_disk_keeps_room_for_votes_and_catches_up() {
     for round in 0..10 {
         cluster.crash(leader);
         if round == 5 {
-            cluster.crash(follower);
-            cluster.start(follower);
+            cluster.restart(follower);
         }
         cluster.run_until(5_000, |cluster| cluster.leader(G1) == Some(other));
         cluster.start(leader);
@@ -180,8 +176,7 @@ fn when_all_disks_are_full_writes_are_refused_and_reads_go_on() {
     cluster.run_until(NOTICED, |cluster| cluster.ids().iter().all(|id| !is_full(cluster, *id)));
     client.write(&mut cluster, OperationKind::Put, &key, b"room again");
     assert_eq!(client.get(&mut cluster, &key), Some(b"room again".to_vec()));
-    cluster.run_until(2_000, |cluster| cluster.is_settled());
-    cluster.assert_replicas_agree();
+    cluster.assert_converges(2_000);
 }
 
 #[test]
@@ -189,8 +184,7 @@ fn a_snapshot_without_room_is_made_later() {
     let mut cluster = started(4);
     cluster.live_segments_max = 2;
     for id in cluster.ids() {
-        cluster.crash(id);
-        cluster.start(id);
+        cluster.restart(id);
     }
     let mut client = Client::open(&mut cluster, 1, G1);
     let key = key_of(&cluster, G1, "k");
@@ -216,11 +210,11 @@ fn a_leader_with_room_refuses_what_its_followers_have_no_room_for() {
     let leader = cluster.leader(G1).expect("started");
     let followers: Vec<NodeId> = cluster.ids().into_iter().filter(|&id| id != leader).collect();
     fill(&mut cluster, &mut client, &key, &followers);
-    (0..2 * NOTICED).for_each(|_| cluster.round());
+    cluster.run_rounds(2 * NOTICED);
     client.sequence += 1;
     assert_eq!(put(&mut cluster, &mut client, &key), Outcome::DiskFull);
     cluster.full.clear();
     cluster.run_until(NOTICED, |cluster| !is_full(cluster, followers[0]));
-    (0..20).for_each(|_| cluster.round());
+    cluster.run_rounds(20);
     assert_eq!(put(&mut cluster, &mut client, &key), Outcome::Ok);
 }

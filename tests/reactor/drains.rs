@@ -16,10 +16,11 @@ const STEADY: usize = 1_000;
 const ELECTION_TIMEOUT: usize = 100;
 
 /// One write after the other to one group, each sent to who leads as far as is known.
-struct Writer {
-    client: Client,
+pub(super) struct Writer {
+    pub(super) client: Client,
     key: String,
     target: NodeId,
+    pub(super) redirects: usize,
     sent: Option<ConnectionId>,
     /// Rounds that the write under way has waited, and the most that any has.
     waits: usize,
@@ -27,11 +28,20 @@ struct Writer {
 }
 
 impl Writer {
-    fn new(cluster: &mut Cluster, group: GroupId) -> Self {
+    pub(super) fn new(cluster: &mut Cluster, group: GroupId) -> Self {
         let client = Client::open(cluster, u64::from(group.0), group);
         let key = key_of(cluster, group, "k");
         let target = cluster.leader(group).expect("started");
-        Self { client, key, target, sent: None, waits: 0, longest: 0 }
+        Self { client, key, target, redirects: 0, sent: None, waits: 0, longest: 0 }
+    }
+
+    /// Runs one round of a cluster that has no other writer.
+    pub(super) fn round(&mut self, cluster: &mut Cluster) {
+        let (target, redirects) = (self.target, self.redirects);
+        self.before_round(cluster);
+        cluster.round();
+        self.after_round(cluster);
+        assert!(self.redirects == redirects || self.target != target, "sent to where it came from");
     }
 
     fn send(&mut self, cluster: &mut Cluster) {
@@ -57,6 +67,7 @@ impl Writer {
             Outcome::NotLeader => {
                 assert_ne!(reply.leader, NodeId(0), "sent away without saying where");
                 self.target = reply.leader;
+                self.redirects += 1;
                 self.send(cluster);
             }
             outcome => panic!("{outcome:?}"),
@@ -75,7 +86,7 @@ fn nobody_waits_for_an_election_while_a_node_is_drained() {
         });
         let mut writers: Vec<Writer> =
             groups.map(|group| Writer::new(&mut cluster, group)).collect();
-        (0..STEADY).for_each(|_| cluster.round());
+        cluster.run_rounds(STEADY);
         cluster.faults.delay_max = delay_max;
         let mut round = |cluster: &mut Cluster| {
             for writer in &mut writers {

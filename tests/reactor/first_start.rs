@@ -25,14 +25,11 @@ fn three_blank_nodes(seed: u64) -> Cluster {
 
 /// Three nodes with something in the group, of which n1 and n2 alone have the last of it.
 fn three_nodes_of_which_one_is_behind(seed: u64) -> (Cluster, Client, String) {
-    let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, seed);
-    cluster.run_until(1_000, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
+    let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, seed).once_led(1);
     let mut client = Client::open(&mut cluster, 1, G1);
     let key = key_of(&cluster, G1, "k");
     cluster.crash(N3);
-    for _ in 0..20 {
-        client.write(&mut cluster, OperationKind::Append, &key, b"kept");
-    }
+    client.append_times(&mut cluster, &key, 20, b"kept");
     (cluster, client, key)
 }
 
@@ -75,8 +72,7 @@ fn a_first_start_waits_for_the_last_member_and_says_for_whom() {
     nobody_leads(&mut cluster, &[N1, N2]);
     assert_eq!(cluster.brief(N1)[0].awaits, [N3]);
     // Stopped and started, they still wait.
-    cluster.crash(N2);
-    cluster.start(N2);
+    cluster.restart(N2);
     nobody_leads(&mut cluster, &[N1, N2]);
     cluster.start(N3);
     forms(&mut cluster, 200);
@@ -93,9 +89,7 @@ fn after_the_first_start_any_majority_will_do() {
         let certain =
             |cluster: &mut Cluster| cluster.groups().iter().all(|(_, group)| group.doubt.is_none());
         cluster.run_until(100, certain);
-        for _ in 0..3 {
-            cluster.round();
-        }
+        cluster.run_rounds(3);
         for id in [N1, N2, N3] {
             cluster.crash(id);
         }
@@ -201,8 +195,7 @@ fn doubt_is_on_the_disk_before_anything_else() {
         cluster.leader(G1).is_some() && cluster.brief(N2)[0].applied_index.0 > 20
     });
     for _ in 0..3 {
-        cluster.crash(N2);
-        cluster.start(N2);
+        cluster.restart(N2);
         for _ in 0..50 {
             cluster.round();
             assert_eq!(cluster.brief(N2)[0].doubt, Some("everything"));

@@ -207,11 +207,11 @@ fn a_nearly_full_node_writes_few_snapshots_and_gives_its_disk_back_once_it_is_em
     };
     let snapshots = [(); 5].map(|()| write_all(&mut cluster, OperationKind::Put, &vec![7; 32_000]));
     assert!(snapshots[4] - snapshots[0] <= 6, "after each pass over the keys: {snapshots:?}");
-    assert!(cluster.disk(id).segments.len() as u64 > STATE_BYTES / SEGMENT_BYTES as u64);
+    assert!(cluster.disk(id).log.files.len() as u64 > STATE_BYTES / SEGMENT_BYTES as u64);
     write_all(&mut cluster, OperationKind::Delete, &[]);
     cluster.run_until(2_000, |cluster| {
         note(cluster);
-        cluster.disk(id).segments.len() <= 2 * cluster.live_segments_max + 3
+        cluster.disk(id).log.files.len() <= 2 * cluster.live_segments_max + 3
     });
     cluster.restart_all();
     cluster.run_until(5_000, Cluster::is_settled_and_up);

@@ -80,10 +80,10 @@ impl Door {
 
     /// The same of a cluster that stays at a version.
     pub(crate) fn of_version(nodes: u64, forward: bool, newest: ClusterVersion) -> Self {
-        Self::of_groups((nodes, 3), forward, newest)
+        Self::of_groups(nodes, 3, forward, newest)
     }
 
-    fn of_groups((nodes, groups): (u64, u32), forward: bool, newest: ClusterVersion) -> Self {
+    fn of_groups(nodes: u64, groups: u32, forward: bool, newest: ClusterVersion) -> Self {
         Self::once_ready(Cluster::new(nodes, groups, 4 << 20, 7), forward, newest)
     }
 
@@ -158,7 +158,7 @@ impl Door {
 
     /// The same on one node, with so many groups that stay at a version.
     pub(crate) fn atomic_of(groups: u32, newest: ClusterVersion) -> Self {
-        Self::of_groups((1, groups), true, newest).committing()
+        Self::of_groups(1, groups, true, newest).committing()
     }
 
     fn committing(self) -> Self {

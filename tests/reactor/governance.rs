@@ -14,9 +14,7 @@ const SEGMENT_BYTES: usize = 128 << 10;
 const G1: GroupId = GroupId(1);
 
 fn started(nodes: u64, groups: u32, seed: u64) -> Cluster {
-    let mut cluster = Cluster::new(nodes, groups, SEGMENT_BYTES, seed);
-    cluster.run_until(1_000, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
-    cluster
+    Cluster::new(nodes, groups, SEGMENT_BYTES, seed).once_led(1)
 }
 
 pub(super) fn add_node(id: u64) -> PlacementOperation {
@@ -33,7 +31,7 @@ pub(super) fn view(cluster: &mut Cluster, at: u64) -> PlacementView {
     for _ in 0..100 {
         match cluster.govern(NodeId(at), &PlacementOperation::Query { epoch: None }) {
             Some(Ok(view)) => return view,
-            _ => (0..20).for_each(|_| cluster.round()),
+            _ => cluster.run_rounds(20),
         }
     }
     panic!("n{at} is never answered");
@@ -92,15 +90,14 @@ fn an_answer_to_an_earlier_life_is_not_taken_for_another() {
     cluster.held.extend([leader, others[1]]);
     let wrong = PlacementOperation::Move { slots: vec![(0, 0)], to: GroupId(77) };
     assert!(cluster.govern(others[0], &wrong).is_none(), "the log stands still");
-    cluster.crash(others[0]);
-    cluster.start(others[0]);
-    (0..3).for_each(|_| cluster.round());
+    cluster.restart(others[0]);
+    cluster.run_rounds(3);
     let query = Input::Govern { ticket: 9, operation: PlacementOperation::Query { epoch: None } };
     cluster.admin_answers.clear();
     cluster.step(others[0], query);
-    (0..3).for_each(|_| cluster.round());
+    cluster.run_rounds(3);
     cluster.held.clear();
-    (0..100).for_each(|_| cluster.round());
+    cluster.run_rounds(100);
     let answer = cluster.admin_answers.pop().expect("answered").answer;
     let AdminOutcome::Placement(answer) = answer else { panic!("{answer:?}") };
     assert!(answer.is_ok(), "{answer:?}");
@@ -162,7 +159,7 @@ fn a_node_that_is_not_reached_by_the_meta_groups_leader_is_told_the_map_by_other
     cluster.cuts.extend([(other, away), (away, other)]);
     cluster.governed(other, &add_node(6));
     cluster.run_until(1_000, |cluster| cluster.map_of(other).epoch == 4);
-    (0..100).for_each(|_| cluster.round());
+    cluster.run_rounds(100);
     assert_eq!(cluster.map_of(away).epoch, 3, "cut off");
     cluster.cuts.retain(|(one, two)| ![*one, *two].contains(&other));
     cluster.reset_link(other, away);
@@ -199,7 +196,7 @@ fn a_node_stays_until_every_group_has_said_that_it_is_out() {
     let set = GroupOperation::Set { voters: nodes(&[4, 5, 6]) };
     while members(&cluster, NodeId(1)) != nodes(&[4, 5, 6]) {
         let _ = cluster.administer(NodeId(4), group, set.clone());
-        (0..50).for_each(|_| cluster.round());
+        cluster.run_rounds(50);
     }
     cluster.run_until(5_000, |cluster| cluster.holders(group) == nodes(&[4, 5, 6]));
     let master = cluster.leader(META).expect("settled");
@@ -236,7 +233,7 @@ fn nothing_goes_while_another_change_is_on_its_way_through_the_log() {
         view.groups.iter().all(there)
     };
     while !known(&view(&mut cluster, 2)) {
-        (0..20).for_each(|_| cluster.round());
+        cluster.run_rounds(20);
     }
     let changes = [
         PlacementOperation::Leave { groups: vec![group] },
@@ -290,8 +287,7 @@ fn a_new_node_takes_its_share_of_the_replicas() {
     cluster.governed(NodeId(4), &drain);
     cluster.run_until(20_000, |cluster| cluster.replicas(NodeId(2)).is_empty());
     assert_eq!(cluster.holders(META), nodes(&[1, 3, 4]));
-    cluster.run_until(2_000, |cluster| cluster.is_settled());
-    cluster.assert_replicas_agree();
+    cluster.assert_converges(2_000);
 }
 
 #[test]
@@ -299,12 +295,11 @@ fn a_drain_goes_on_under_another_leader_after_every_process_died() {
     let mut cluster = started(4, 2, 6);
     cluster.governed(NodeId(2), &PlacementOperation::Drain { node: NodeId(1) });
     for round in 0..6 {
-        (0..17 * round).for_each(|_| cluster.round());
+        cluster.run_rounds(17 * round);
         cluster.restart_all();
     }
     cluster.run_until(20_000, |cluster| cluster.replicas(NodeId(1)).is_empty());
-    cluster.run_until(2_000, |cluster| cluster.is_settled());
-    cluster.assert_replicas_agree();
+    cluster.assert_converges(2_000);
 }
 
 /// The new members are those that vote still; others are about to.
@@ -317,14 +312,14 @@ fn a_change_on_its_way_is_undone_when_the_map_goes_back() {
     // It does not catch up, so that the change waits for it.
     cluster.held.insert(other);
     cluster.governed(asked, &PlacementOperation::Drain { node: members[0] });
-    (0..200).for_each(|_| cluster.round());
+    cluster.run_rounds(200);
     cluster.governed(asked, &PlacementOperation::Undrain { node: members[0] });
     cluster.governed(asked, &PlacementOperation::Drain { node: other });
-    (0..200).for_each(|_| cluster.round());
+    cluster.run_rounds(200);
     cluster.held.remove(&other);
     cluster.run_until(5_000, |cluster| cluster.replicas(other).is_empty());
     assert_eq!(cluster.map_of(asked).group(G1).expect("listed").members, members);
-    (0..500).for_each(|_| cluster.round());
+    cluster.run_rounds(500);
     assert_eq!((cluster.holders(G1), cluster.holders(META)), (members.clone(), members));
 }
 
@@ -340,7 +335,7 @@ fn a_change_that_waits_for_a_node_gives_way_when_the_map_names_another() {
     let first = wanted(&cluster);
     let away = *first.iter().find(|node| !members.contains(node)).expect("one is new");
     cluster.held.insert(away);
-    (0..200).for_each(|_| cluster.round());
+    cluster.run_rounds(200);
     cluster.governed(asked, &PlacementOperation::Drain { node: away });
     cluster.run_until(5_000, |cluster| {
         let holders = cluster.holders(G1);
@@ -365,11 +360,11 @@ fn the_shard_master_hears_of_new_members_however_late_they_come() {
     cluster.governed(leaders[0], &PlacementOperation::Drain { node: drained });
     let after = members(&cluster);
     assert!(after.contains(&NodeId(1)) && !before.contains(&NodeId(1)), "{before:?}, {after:?}");
-    (0..3_000).for_each(|_| cluster.round());
+    cluster.run_rounds(3_000);
     assert!(!view(&mut cluster, leaders[0].0).is_followed(), "it has not come yet");
     cluster.held.remove(&NodeId(1));
     cluster.run_until(5_000, |cluster| cluster.replicas(drained).is_empty());
-    (0..1_000).for_each(|_| cluster.round());
+    cluster.run_rounds(1_000);
     assert_eq!([META, group].map(|group| cluster.leader(group)), leaders.map(Some));
     let view = view(&mut cluster, leaders[0].0);
     assert!(view.is_followed(), "{view:?}");
@@ -385,7 +380,7 @@ fn members_that_an_administrator_chose_stay_until_the_map_says_otherwise() {
     let mut accepted = false;
     for _ in 0..100 {
         accepted |= matches!(cluster.administer(other, G1, set.clone()), Some(Ok(_)));
-        (0..50).for_each(|_| cluster.round());
+        cluster.run_rounds(50);
     }
     assert!(accepted);
     let mut sorted = voters.clone();
@@ -415,7 +410,7 @@ fn a_drained_node_gives_up_what_it_only_learns() {
     let other = (1..=4).map(NodeId).find(|node| !members.contains(node)).expect("one of four");
     let learns = GroupOperation::Add { node: other, learner: true };
     cluster.administer(members[0], G1, learns).expect("answered").expect("accepted");
-    (0..1_000).for_each(|_| cluster.round());
+    cluster.run_rounds(1_000);
     assert!(cluster.holders(G1).contains(&other), "it stays");
     cluster.governed(members[0], &PlacementOperation::Drain { node: other });
     cluster.run_until(5_000, |cluster| cluster.replicas(other).is_empty());
@@ -429,13 +424,11 @@ fn nothing_is_left_on_a_node_that_was_replaced_while_it_was_drained() {
     let asked = cluster.leader(group).expect("settled");
     cluster.held.insert(away);
     cluster.governed(asked, &PlacementOperation::Drain { node: drained });
-    (0..200).for_each(|_| cluster.round());
-    cluster.crash(drained);
-    cluster.wipe(drained);
-    cluster.start(drained);
+    cluster.run_rounds(200);
+    cluster.restart_wiped(drained);
     replace_in(&mut cluster, group, asked, drained);
     let_in(&mut cluster, drained);
-    (0..200).for_each(|_| cluster.round());
+    cluster.run_rounds(200);
     assert!(cluster.holders(group).contains(&drained), "the change waits for {away}");
     cluster.held.remove(&away);
     cluster.run_until(5_000, |cluster| cluster.replicas(drained).is_empty());
@@ -450,7 +443,7 @@ fn a_leader_that_an_administrator_chose_stays() {
         let members = cluster.administer(leader, G1, GroupOperation::Transfer { node });
         members.expect("answered").expect("accepted");
         // Longer than any other is left to lead.
-        (0..2_000).for_each(|_| cluster.round());
+        cluster.run_rounds(2_000);
         assert_eq!(cluster.leader(G1), Some(node));
         assert_eq!(view(&mut cluster, 2).groups[0].preferred_leader, node);
     }

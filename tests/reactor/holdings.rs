@@ -110,7 +110,7 @@ fn a_follower_that_applies_slowly_holds_a_bounded_log() {
         let (slow, mut cluster) = (NodeId(3), Cluster::with_lanes(lanes, 8 * MIB));
         cluster.memory_max = 32 * MIB as u64;
         cluster.restart_all();
-        (0..500).for_each(|_| cluster.round());
+        cluster.run_rounds(500);
         let mut client = Client::open(&mut cluster, 1, G1);
         client.write(&mut cluster, OperationKind::Put, "k", &VALUE);
         // One script takes the slow node hundreds of turns, and the others a few.

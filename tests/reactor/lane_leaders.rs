@@ -20,13 +20,13 @@ fn stays_in(newest: ClusterVersion) -> bool {
     cluster
         .run_until(1_000, |cluster| cluster.leader(GroupId(1)).is_some() && cluster.is_settled());
     cluster.governed(NODES[0], &PlacementOperation::Join { groups: 1, lanes: 2 });
-    (0..2_000).for_each(|_| cluster.round());
+    cluster.run_rounds(2_000);
     let leaders = [group, lane].map(|it| cluster.leader(it).expect("settled"));
     let node = NODES.into_iter().find(|node| !leaders.contains(node)).expect("one of three");
 
     let answer = cluster.administer(leaders[1], lane, GroupOperation::Transfer { node });
     answer.expect("answered").expect("accepted");
-    (0..2_000).for_each(|_| cluster.round());
+    cluster.run_rounds(2_000);
     assert_eq!(cluster.leader(group), Some(leaders[0]), "the other lane stays where it is");
     cluster.leader(lane).expect("settled") == node
 }
@@ -52,7 +52,7 @@ fn leaders_without(nodes: u8, links: &[(u64, u64)]) -> Vec<u64> {
         PlacementOperation::Policy { replicas, replace_after_s, balance, paused, leader_zone };
     cluster.governed(NODES[0], &policy);
     cluster.governed(NODES[0], &PlacementOperation::Join { groups: 1, lanes: nodes.into() });
-    (0..1_000).for_each(|_| cluster.round());
+    cluster.run_rounds(1_000);
     cluster.run_until(5_000, |it| leaders(it).into_iter().eq(1..=nodes.into()) && it.is_settled());
     let map = cluster.map_of(NODES[0]);
     let is_owned = |key: &String| map.group_of(Slot::of_key(key.as_bytes())) == group;
@@ -62,7 +62,7 @@ fn leaders_without(nodes: u8, links: &[(u64, u64)]) -> Vec<u64> {
         cluster.cuts.insert((NodeId(from), NodeId(to)));
         cluster.step(NodeId(from), Input::NodeDown { node: NodeId(to) });
     }
-    (0..500).for_each(|_| cluster.round());
+    cluster.run_rounds(500);
     let settled = leaders(&cluster);
     client.sequence += 1;
     let frame = client.frame(OperationKind::Put, &key, b"value");

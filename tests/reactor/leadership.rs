@@ -1,12 +1,13 @@
 //! Leadership that moves because somebody wants it to: away from nodes that stop, back to the nodes
 //! that lead by preference.
 
-use sunstar::base::{ConnectionId, GroupId, NodeId, Term};
+use sunstar::base::{GroupId, NodeId, Term};
 use sunstar::reactor::{GroupOperation, Input};
 use sunstar::wire::client::{OperationKind, Outcome};
 
-use super::client::{Client, key_of, reply_of};
+use super::client::{Client, key_of};
 use super::cluster::Cluster;
+use super::drains::Writer;
 
 const G1: GroupId = GroupId(1);
 const GROUPS: u32 = 3;
@@ -17,11 +18,7 @@ const SOON: usize = 50;
 const STEADY: usize = 1_500;
 
 fn started(seed: u64) -> Cluster {
-    let mut cluster = Cluster::new(3, GROUPS, SEGMENT_BYTES, seed);
-    cluster.run_until(1_000, |cluster| {
-        (1..=GROUPS).all(|group| cluster.leader(GroupId(group)).is_some()) && cluster.is_settled()
-    });
-    cluster
+    Cluster::new(3, GROUPS, SEGMENT_BYTES, seed).once_led(GROUPS)
 }
 
 fn preferred(cluster: &Cluster, group: GroupId) -> NodeId {
@@ -33,58 +30,12 @@ fn term(cluster: &Cluster, group: GroupId) -> Term {
     groups.filter(|status| status.group == group).map(|status| status.term).max().expect("runs")
 }
 
-/// Writes that keep coming while something happens, each sent to who leads as far as is known.
-struct Load {
-    client: Client,
-    key: String,
-    sent: Vec<ConnectionId>,
-    target: NodeId,
-    redirects: usize,
-}
-
-impl Load {
-    fn new(cluster: &mut Cluster) -> Self {
-        let client = Client::open(cluster, 1, G1);
-        let key = key_of(cluster, G1, "k");
-        let target = cluster.leader(G1).expect("started");
-        Self { client, key, sent: Vec::new(), target, redirects: 0 }
-    }
-
-    /// One write more; takes the answers that came. Those sent elsewhere go there.
-    fn round(&mut self, cluster: &mut Cluster) {
-        if self.sent.is_empty() {
-            self.client.sequence += 1;
-            self.send(cluster);
-        }
-        cluster.round();
-        let Some(bytes) = cluster.replies.remove(&self.sent[0]) else { return };
-        let reply = reply_of(&bytes);
-        self.sent.clear();
-        match reply.outcome {
-            Outcome::Ok => {}
-            Outcome::NotLeader => {
-                assert_ne!(reply.leader, NodeId(0), "sent away without saying where");
-                assert_ne!(reply.leader, self.target, "sent to where it came from");
-                self.target = reply.leader;
-                self.redirects += 1;
-                self.send(cluster);
-            }
-            outcome => panic!("{outcome:?}"),
-        }
-    }
-
-    fn send(&mut self, cluster: &mut Cluster) {
-        let frame = self.client.frame(OperationKind::Append, &self.key, b".");
-        self.sent.push(self.client.send(cluster, self.target, &frame));
-    }
-}
-
 #[test]
 fn a_node_that_stops_hands_over_without_an_election_timeout() {
     let mut cluster = started(51);
     let leaving = cluster.leader(G1).expect("started");
     let before = term(&cluster, G1);
-    let mut load = Load::new(&mut cluster);
+    let mut load = Writer::new(&mut cluster, G1);
     (0..SOON).for_each(|_| load.round(&mut cluster));
     let done = load.client.sequence;
     cluster.hand_over(leaving);
@@ -160,7 +111,7 @@ fn nodes_that_all_stop_do_not_pass_it_on_for_ever() {
     cluster.run_until(2_000, |cluster| {
         cluster.ids().into_iter().all(|id| cluster.has_handed_over(id)) && cluster.is_settled()
     });
-    (0..STEADY).for_each(|_| cluster.round());
+    cluster.run_rounds(STEADY);
     // Each of three passes it on twice.
     assert!(term(&cluster, G1).0 <= before.0 + 6, "{before:?} {:?}", term(&cluster, G1));
 }
@@ -171,7 +122,7 @@ fn leadership_goes_back_to_the_preferred_node_once_that_is_steady() {
     let away = preferred(&cluster, G1);
     cluster.crash(away);
     cluster.run_until(5_000, |cluster| cluster.leader(G1).is_some());
-    let mut load = Load::new(&mut cluster);
+    let mut load = Writer::new(&mut cluster, G1);
     (0..STEADY).for_each(|_| load.round(&mut cluster));
     cluster.start(away);
     let held = cluster.leader(G1);
@@ -270,7 +221,7 @@ fn a_group_whose_preferred_leader_is_gone_is_led_in_the_leaders_zone() {
         cluster.crash(first);
         cluster.run_until(STEADY, |cluster| cluster.leader(G1) == second);
         let before = term(&cluster, G1);
-        (0..STEADY).for_each(|_| cluster.round());
+        cluster.run_rounds(STEADY);
         assert_eq!(term(&cluster, G1), before, "it stays there");
         cluster.start(first);
         cluster.run_until(STEADY, |cluster| cluster.leader(G1) == Some(first));

@@ -76,7 +76,7 @@ fn place(cluster: &mut Cluster, group: GroupId, voters: [NodeId; 3]) {
         || cluster.holders(group) != voters
     {
         cluster.administer(NodeId(1), group, GroupOperation::Set { voters: voters.to_vec() });
-        (0..100).for_each(|_| cluster.round());
+        cluster.run_rounds(100);
     }
 }
 
@@ -101,7 +101,7 @@ impl Past {
 
     /// Waits until all have everything, and keeps the disks of then.
     fn rest(&mut self) {
-        (0..30).for_each(|_| self.cluster.round());
+        self.cluster.run_rounds(30);
         for group in [META, A, B] {
             self.keep(group);
         }
@@ -280,8 +280,7 @@ fn any_survivors_of_a_slot_that_went_to_and_fro_leave_it_one_owner() {
         // Whatever step the census has come to.
         (0..random.u32(..300)).for_each(|_| cluster.round());
         let restarted = survivor(GroupId(random.u32(..3)));
-        cluster.crash(restarted);
-        cluster.start(restarted);
+        cluster.restart(restarted);
         let is_whole = reconciled(&mut cluster, &case).as_deref() == Some(b"3");
         assert!(is_whole || lags.iter().any(|lag| lag.0 == B), "{case}: the owner lost a write");
         assert!(is_whole || is_reported(&mut cluster), "{case}: {:?}", history(&mut cluster));
@@ -297,7 +296,7 @@ fn a_recovered_group_waits_for_one_that_is_recovered_later() {
     let mut cluster = past.after_loss(&[(META, 0), (A, 0), (B, newest)], 0);
     recover(&mut cluster, META);
     recover(&mut cluster, A);
-    (0..6_000).for_each(|_| cluster.round());
+    cluster.run_rounds(6_000);
     assert!(cluster.brief(survivor(A))[0].recovering);
     assert_eq!(read(&mut cluster, A), None);
     let refused = cluster.govern(NodeId(1), &moving_to(B)).expect("answered");
@@ -363,7 +362,7 @@ fn a_group_with_lanes_keeps_what_every_lane_has() {
         let reply = Client::answer(&mut cluster, connection, ROUNDS).expect("answered");
         assert_eq!(reply.outcome, Outcome::Ok);
     }
-    (0..30).for_each(|_| cluster.round());
+    cluster.run_rounds(30);
     cluster.ids().into_iter().for_each(|id| cluster.crash(id));
     cluster.force(NodeId(1), &[META, A, B], &[]);
     cluster.start(NodeId(1));
@@ -378,7 +377,7 @@ fn a_cluster_of_an_older_version_serves_at_once() {
     cluster.older.insert(NodeId(1));
     start(&mut cluster, META);
     write(&mut cluster, A, KEY, b"0");
-    (0..30).for_each(|_| cluster.round());
+    cluster.run_rounds(30);
     cluster.ids().into_iter().for_each(|id| cluster.crash(id));
     cluster.force(NodeId(1), &[META, A], &[]);
     cluster.start(NodeId(1));
@@ -393,7 +392,7 @@ fn survivors_that_missed_the_upgrade_are_reconciled_too() {
     cluster.older.insert(NodeId(6));
     (1..=6).for_each(|id| cluster.start(NodeId(id)));
     write(&mut cluster, A, KEY, b"0");
-    (0..300).for_each(|_| cluster.round());
+    cluster.run_rounds(300);
     let early = cluster.disk(NodeId(1)).clone();
     cluster.older.clear();
     cluster.restart_all();

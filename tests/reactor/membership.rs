@@ -13,9 +13,7 @@ const G1: GroupId = GroupId(1);
 const SEGMENT_BYTES: usize = 128 << 10;
 
 fn six_nodes(seed: u64) -> Cluster {
-    let mut cluster = Cluster::new(6, 1, SEGMENT_BYTES, seed);
-    cluster.run_until(1_000, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
-    cluster
+    Cluster::new(6, 1, SEGMENT_BYTES, seed).once_led(1)
 }
 
 fn set(voters: &[u64]) -> GroupOperation {
@@ -38,18 +36,10 @@ fn administer(cluster: &mut Cluster, node: u64, operation: &GroupOperation) {
             Some(Err(refusal)) if refusal.reason == GroupReason::NoChange => return,
             _ => {}
         }
-        for _ in 0..20 {
-            cluster.round();
-        }
+        cluster.run_rounds(20);
     }
     let groups = cluster.groups();
     panic!("{operation:?} is never accepted: {last:?}; {groups:?}");
-}
-
-fn append(client: &mut Client, cluster: &mut Cluster, key: &str, count: usize, value: &[u8]) {
-    for _ in 0..count {
-        client.write(cluster, OperationKind::Append, key, value);
-    }
 }
 
 #[test]
@@ -58,10 +48,10 @@ fn a_group_moves_to_three_other_nodes_and_the_old_ones_hold_nothing() {
     assert_eq!(hosts(&cluster), [1, 2, 3]);
     let mut client = Client::open(&mut cluster, 1, G1);
     let key = key_of(&cluster, G1, "k");
-    append(&mut client, &mut cluster, &key, 300, &[b'x'; 1_000]);
+    client.append_times(&mut cluster, &key, 300, &[b'x'; 1_000]);
     // Any node can be asked, of the group or not.
     administer(&mut cluster, 6, &set(&[4, 5, 6]));
-    append(&mut client, &mut cluster, &key, 300, &[b'y'; 10]);
+    client.append_times(&mut cluster, &key, 300, &[b'y'; 10]);
     cluster.run_until(5_000, |cluster| hosts(cluster) == [4, 5, 6] && cluster.is_settled());
     cluster.assert_replicas_agree();
     let expected = [vec![b'x'; 300_000], vec![b'y'; 3_000]].concat();
@@ -75,12 +65,12 @@ fn a_group_moves_to_three_other_nodes_and_the_old_ones_hold_nothing() {
     }
     cluster.run_until(5_000, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
     assert_eq!(hosts(&cluster), [4, 5, 6]);
-    append(&mut client, &mut cluster, &key, 3, b"z");
+    client.append_times(&mut cluster, &key, 3, b"z");
 
     // What left can come back.
     administer(&mut cluster, 2, &set(&[1, 2, 3]));
     cluster.run_until(5_000, |cluster| hosts(cluster) == [1, 2, 3] && cluster.is_settled());
-    append(&mut client, &mut cluster, &key, 3, b"z");
+    client.append_times(&mut cluster, &key, 3, b"z");
     let expected = [&expected[..], b"zzzzzz"].concat();
     assert_eq!(client.get(&mut cluster, &key).as_deref(), Some(&expected[..]));
 }
@@ -98,8 +88,7 @@ fn a_node_that_was_down_when_it_was_put_out_learns_of_it() {
     cluster.run_until(5_000, |cluster| hosts(cluster) == [1, 2, 4]);
     // What says so was written in the turn just taken, and is durable in the next.
     cluster.round();
-    cluster.crash(gone);
-    cluster.start(gone);
+    cluster.restart(gone);
     assert_eq!(hosts(&cluster), [1, 2, 4], "it is on the disk");
 }
 
@@ -110,11 +99,8 @@ fn every_node_knows_where_the_group_went() {
     cluster.run_until(5_000, |cluster| hosts(cluster) == [3, 4, 5] && cluster.is_settled());
     for node in [1, 2, 6].map(NodeId) {
         // One that starts anew is told by the leader.
-        cluster.crash(node);
-        cluster.start(node);
-        for _ in 0..10 {
-            cluster.round();
-        }
+        cluster.restart(node);
+        cluster.run_rounds(10);
         let reply = Client::reader(node.0 + 10, G1).read(&mut cluster, node, "k");
         assert_eq!(Some(reply.leader), cluster.leader(G1), "{node}");
     }
@@ -152,7 +138,7 @@ fn a_voter_that_left_does_not_lead_by_a_configuration_of_before() {
     let keys: Vec<_> = (0..40).map(|i| key_of(&cluster, G1, &format!("k{i}"))).collect();
     let value = vec![b'x'; 64 << 10];
     for key in &keys {
-        append(&mut client, &mut cluster, key, 1, &value);
+        client.append_times(&mut cluster, key, 1, &value);
     }
     administer(&mut cluster, 1, &set(&[2, 3]));
     cluster.run_until(5_000, |cluster| hosts(cluster) == [2, 3] && cluster.is_settled());
@@ -165,7 +151,7 @@ fn a_voter_that_left_does_not_lead_by_a_configuration_of_before() {
         let at_home = cluster.brief(left);
         assert!(at_home.iter().all(|g1| g1.role != "leader"), "{at_home:?}");
     }
-    append(&mut client, &mut cluster, &keys[0], 3, b"y");
+    client.append_times(&mut cluster, &keys[0], 3, b"y");
     cluster.cuts.clear();
     cluster.run_until(10_000, |cluster| hosts(cluster) == [1, 2, 3] && cluster.is_settled());
     cluster.assert_replicas_agree();
@@ -217,8 +203,7 @@ fn members_change_under_faults_and_nothing_is_lost() {
             }
             if random.bool() {
                 let node = NodeId(random.u64(1..=6));
-                cluster.crash(node);
-                cluster.start(node);
+                cluster.restart(node);
             }
         }
         cluster.faults = Faults::default();

@@ -58,7 +58,7 @@ fn state(cluster: &Cluster, node: NodeId) -> u64 {
 }
 
 fn pass(cluster: &mut Cluster, rounds: usize) {
-    (0..rounds).for_each(|_| cluster.round());
+    cluster.run_rounds(rounds);
 }
 
 /// A client that makes values by commands of a few bytes, and sends again what is put off.
@@ -165,8 +165,7 @@ fn race(cluster: &mut Cluster, writers: &mut [Writer], memory: u64) {
             }
         }
         if awaited.iter().all(Option::is_none) {
-            cluster.run_until(ROUNDS, |cluster| cluster.is_settled());
-            cluster.assert_replicas_agree();
+            cluster.assert_converges(ROUNDS);
             let used = state(cluster, ONE);
             return assert!(used > memory - 3 * BYTES / 2, "all are refused at {used} of {memory}");
         }

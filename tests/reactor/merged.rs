@@ -27,8 +27,7 @@ const ELECTION_TIMEOUT: Micros = Micros::from_millis(100);
 
 /// Three nodes, each of which leads one lane of a group.
 fn started(segment_bytes: usize, seed: u64) -> Cluster {
-    let mut cluster = Cluster::new(3, 1, segment_bytes, seed);
-    cluster.run_until(1_000, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
+    let mut cluster = Cluster::new(3, 1, segment_bytes, seed).once_led(1);
     cluster.governed(NODES[0], &PlacementOperation::Join { groups: 1, lanes: 3 });
     cluster.run_until(ROUNDS, is_whole);
     cluster
@@ -73,7 +72,7 @@ fn write_at(
         let connection = client.send(cluster, node, &frame);
         match Client::answer(cluster, connection, 2_000) {
             Some(reply) if reply.outcome == Outcome::Ok => return reply.answers[0].0,
-            _ => (0..20).for_each(|_| cluster.round()),
+            _ => cluster.run_rounds(20),
         }
     }
     panic!("{node} never does it");
@@ -106,8 +105,7 @@ fn every_node_takes_writes_and_all_of_them_are_read_everywhere() {
         last = answer.index.0;
         assert_read_everywhere(&mut cluster, &mut client, &key, &expected);
     }
-    cluster.run_until(1_000, |cluster| cluster.is_settled());
-    cluster.assert_replicas_agree();
+    cluster.assert_converges(1_000);
 }
 
 #[test]
@@ -193,8 +191,7 @@ fn a_damaged_snapshot_of_the_state_or_of_a_lane_is_made_up_for() {
         }
     }
     assert_read_everywhere(&mut cluster, &mut client, &key, &expected);
-    cluster.run_until(ROUNDS, |cluster| cluster.is_settled());
-    cluster.assert_replicas_agree();
+    cluster.assert_converges(ROUNDS);
 }
 
 #[test]
@@ -235,8 +232,7 @@ fn a_log_that_is_long_to_replay_takes_no_lanes_snapshot_back() {
     for _ in 0..10 {
         assert!(door.call(clients[0], &costly).starts_with(':'));
         door.pass(50);
-        door.cluster.crash(NODES[2]);
-        door.cluster.start(NODES[2]);
+        door.cluster.restart(NODES[2]);
         door.pass(1_000);
     }
     door.cluster.assert_replicas_agree();
@@ -293,7 +289,7 @@ fn nobody_leaves_before_those_who_stay_have_the_state() {
             let asked = cluster.leader(G2).unwrap_or(leader);
             let operation = GroupOperation::Set { voters: vec![stays] };
             cluster.administer(asked, G2, operation);
-            (0..50).for_each(|_| cluster.round());
+            cluster.run_rounds(50);
             cluster.holders(G2) == [stays]
         });
         let reply = client.read(&mut cluster, stays, &key);
@@ -347,7 +343,7 @@ fn a_group_at_rest_costs_nothing() {
     let mut cluster = started(48 << 20, 21);
     cluster.run_until(60_000, |cluster| cluster.sleeps());
     let before = NODES.map(|node| status(&cluster, node, G2).expect("here").last_index);
-    (0..1_000).for_each(|_| cluster.round());
+    cluster.run_rounds(1_000);
     assert_eq!(before, NODES.map(|node| status(&cluster, node, G2).expect("here").last_index));
     assert!(cluster.sleeps());
 }
@@ -404,7 +400,7 @@ fn write_somewhere(cluster: &mut Cluster, client: &mut Client, first: NodeId, ke
         let connection = client.send(cluster, node, &frame);
         match Client::answer(cluster, connection, 150) {
             Some(reply) if reply.outcome == Outcome::Ok => return reply.answers[0].0,
-            _ => (0..5).for_each(|_| cluster.round()),
+            _ => cluster.run_rounds(5),
         }
     }
     panic!("nobody does it");
@@ -449,7 +445,7 @@ fn tell_members(cluster: &mut Cluster, node: NodeId, voters: &[NodeId], committe
     let told = Whereabouts { committed, configuration, term: Term(term), leader: node };
     let message = CoreMessage::Whereabouts { group: G2, told };
     cluster.step(node, Input::CoreMessage { from: CoreId(1), message });
-    (0..300).for_each(|_| cluster.round());
+    cluster.run_rounds(300);
 }
 
 fn voters_of(cluster: &mut Cluster, lane: GroupId) -> Vec<NodeId> {
@@ -481,7 +477,7 @@ fn a_lane_follows_its_group_to_a_node_that_is_being_drained() {
     cluster.governed(leader, &add_node(4));
     cluster.join(NodeId(4), leader);
     cluster.governed(leader, &PlacementOperation::Drain { node });
-    (0..100).for_each(|_| cluster.round());
+    cluster.run_rounds(100);
     tell_members(&mut cluster, leader, &NODES, 51, 51);
     assert!(cluster.holders(lane).contains(&node), "{:?}", cluster.holders(lane));
 }

@@ -22,7 +22,7 @@ fn a_cluster_without_work_sends_nothing_and_sleeps() {
     let mut cluster = settled(61);
     assert!(cluster.is_settled());
     cluster.sent.clear();
-    (0..100 * TIMEOUT).for_each(|_| cluster.round());
+    cluster.run_rounds(100 * TIMEOUT);
     assert!(cluster.sent.is_empty(), "{:?}", cluster.sent);
     // It wakes for work, and falls asleep after it.
     let group = GroupId(3);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use sunstar::base::{ConnectionId, GroupId, NodeId, Slot};
-use sunstar::reactor::{Input, PlacementOperation};
+use sunstar::reactor::Input;
 use sunstar_testbed::extent;
 
 use super::front_door::Door;
@@ -141,8 +141,7 @@ fn a_slot_that_leaves_its_group_is_to_be_forgotten() {
     assert_eq!(door.say(client, "GET {t}a"), "_");
     let slot = Slot::of_key(b"{t}a");
     assert_ne!(door.cluster.map().group_of(slot), GroupId(1));
-    let slots = vec![(slot.number(), slot.number())];
-    door.cluster.governed(NodeId(1), &PlacementOperation::Move { slots, to: GroupId(1) });
+    door.cluster.move_slot(slot, GroupId(1));
     let mut heard = String::new();
     (0..20).for_each(|_| heard += &door.hear(client));
     assert_eq!(heard, ALL);

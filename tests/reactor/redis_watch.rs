@@ -1,7 +1,6 @@
 //! Watched keys, as clients of Redis see them: which commands fail a transaction, and what moves of the slot change.
 
 use sunstar::base::{ClusterVersion, GroupId, NodeId, Slot};
-use sunstar::reactor::PlacementOperation;
 
 use super::front_door::Door;
 
@@ -178,8 +177,7 @@ fn a_key_that_came_and_went_has_changed() {
 /// Has the slot of `{t}` moved to a group, and waits until it is served there.
 fn move_slot(door: &mut Door, to: GroupId) {
     let slot = Slot::of_key(b"{t}");
-    let slots = vec![(slot.number(), slot.number())];
-    door.cluster.governed(NodeId(1), &PlacementOperation::Move { slots, to });
+    door.cluster.move_slot(slot, to);
     let client = door.connect(99);
     assert_eq!(door.say(client, "GET {t}none"), "$-1");
     door.cluster.run_until(5_000, |cluster| {

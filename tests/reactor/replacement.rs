@@ -16,9 +16,7 @@ const N3: NodeId = NodeId(3);
 const SEGMENT_BYTES: usize = 128 << 10;
 
 fn three_nodes(seed: u64) -> Cluster {
-    let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, seed);
-    cluster.run_until(1_000, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
-    cluster
+    Cluster::new(3, 1, SEGMENT_BYTES, seed).once_led(1)
 }
 
 fn members(cluster: &mut Cluster, node: NodeId) -> Option<GroupMembers> {
@@ -48,24 +46,16 @@ pub(crate) fn let_in(cluster: &mut Cluster, node: NodeId) {
     }
 }
 
-fn append(client: &mut Client, cluster: &mut Cluster, key: &str, count: usize, value: &[u8]) {
-    for _ in 0..count {
-        client.write(cluster, OperationKind::Append, key, value);
-    }
-}
-
 #[test]
 fn it_is_replaced_twice_and_each_time_becomes_a_voter_again() {
     for seed in 20..24 {
         let mut cluster = three_nodes(seed);
         let mut client = Client::open(&mut cluster, 1, G1);
         let key = key_of(&cluster, G1, "k");
-        append(&mut client, &mut cluster, &key, 300, &[b'x'; 1_000]);
+        client.append_times(&mut cluster, &key, 300, &[b'x'; 1_000]);
         for count in 1..=2 {
-            cluster.crash(N2);
-            cluster.wipe(N2);
-            cluster.start(N2);
-            append(&mut client, &mut cluster, &key, 100, b"without");
+            cluster.restart_wiped(N2);
+            client.append_times(&mut cluster, &key, 100, b"without");
             replace(&mut cluster, N3, N2);
             let_in(&mut cluster, N2);
             let voters = [N1, N2, N3];
@@ -76,7 +66,7 @@ fn it_is_replaced_twice_and_each_time_becomes_a_voter_again() {
             cluster.assert_replicas_agree();
             // Its vote and its acknowledgements are needed now.
             cluster.crash(N1);
-            append(&mut client, &mut cluster, &key, 100, b"needed!");
+            client.append_times(&mut cluster, &key, 100, b"needed!");
             cluster.start(N1);
             cluster.run_until(5_000, |cluster| cluster.is_settled());
             let length = 300_000 + count * 1_400;
@@ -94,7 +84,7 @@ fn it_makes_no_majority_with_who_never_had_what_it_lost() {
     let mut client = Client::open(&mut cluster, 1, G1);
     let key = key_of(&cluster, G1, "k");
     cluster.crash(N3);
-    append(&mut client, &mut cluster, &key, 20, b"kept");
+    client.append_times(&mut cluster, &key, 20, b"kept");
     cluster.crash(N2);
     cluster.wipe(N2);
     cluster.crash(N1);
@@ -116,7 +106,7 @@ fn what_was_replaced_makes_no_majority_any_more() {
     let mut cluster = three_nodes(50);
     let mut client = Client::open(&mut cluster, 1, G1);
     let key = key_of(&cluster, G1, "k");
-    append(&mut client, &mut cluster, &key, 20, b"kept");
+    client.append_times(&mut cluster, &key, 20, b"kept");
     cluster.crash(N2);
     let lost = (cluster.disk_mut(N2).clone(), cluster.incarnation(N2));
     cluster.wipe(N2);
@@ -139,7 +129,7 @@ fn what_was_replaced_makes_no_majority_any_more() {
     cluster.crash(N2);
     cluster.put_back(N2, found);
     cluster.start(N2);
-    append(&mut client, &mut cluster, &key, 1, b"again");
+    client.append_times(&mut cluster, &key, 1, b"again");
 }
 
 #[test]
@@ -187,7 +177,7 @@ fn a_disk_that_returns_at_any_step_of_its_replacement_votes_again() {
         let mut cluster = at_the_newest_version(three_nodes(seed));
         let mut client = Client::open(&mut cluster, 1, G1);
         let key = key_of(&cluster, G1, "k");
-        append(&mut client, &mut cluster, &key, 20, b"a");
+        client.append_times(&mut cluster, &key, 20, b"a");
         cluster.crash(N2);
         let volume = (cluster.disk(N2).clone(), cluster.incarnation(N2));
         for _ in 0..blank_disks {
@@ -196,7 +186,7 @@ fn a_disk_that_returns_at_any_step_of_its_replacement_votes_again() {
                 replace_in(&mut cluster, group, N3, N2);
             }
         }
-        append(&mut client, &mut cluster, &key, 20, b"b");
+        client.append_times(&mut cluster, &key, 20, b"b");
         if groups.is_empty() {
             // The change is in the log, and not committed.
             let operation =
@@ -211,7 +201,7 @@ fn a_disk_that_returns_at_any_step_of_its_replacement_votes_again() {
         }
         await_three_voters(&mut cluster);
         cluster.crash(N1);
-        append(&mut client, &mut cluster, &key, 20, b"c");
+        client.append_times(&mut cluster, &key, 20, b"c");
         assert_eq!(client.get(&mut cluster, &key).map(|value| value.len()), Some(60), "{seed}");
     }
 }
@@ -219,9 +209,7 @@ fn a_disk_that_returns_at_any_step_of_its_replacement_votes_again() {
 #[test]
 fn a_group_that_a_replacement_has_missed_takes_the_new_disk_in() {
     let mut cluster = at_the_newest_version(three_nodes(70));
-    cluster.crash(N2);
-    cluster.wipe(N2);
-    cluster.start(N2);
+    cluster.restart_wiped(N2);
     replace_in(&mut cluster, G0, N3, N2);
     let_in(&mut cluster, N2);
     await_three_voters(&mut cluster);
@@ -241,7 +229,7 @@ fn a_disk_that_returns_commits_nothing_by_what_its_successor_has_acknowledged() 
         unheard.sequence += 1;
         let frame = unheard.frame(OperationKind::Append, &key, b"never");
         unheard.send(&mut cluster, node, &frame);
-        (0..2).for_each(|_| cluster.round());
+        cluster.run_rounds(2);
     }
     let last_index = |cluster: &Cluster| {
         let replicas = cluster.replicas(node);
@@ -253,7 +241,7 @@ fn a_disk_that_returns_commits_nothing_by_what_its_successor_has_acknowledged() 
     let volume = (cluster.disk(node).clone(), cluster.incarnation(node));
     cluster.wipe(node);
     cluster.start(node);
-    append(&mut client, &mut cluster, &key, 3, b"kept");
+    client.append_times(&mut cluster, &key, 3, b"kept");
     for group in [G0, G1] {
         replace_in(&mut cluster, group, others[0], node);
     }
@@ -283,5 +271,5 @@ fn a_replacement_that_could_not_be_committed_is_not_begun() {
         cluster.administer(leader, G1, GroupOperation::Replace { node: others[0], incarnation });
     assert_eq!(answer.expect("answered").map_err(|it| it.reason), Err(GroupReason::NodeDown));
     cluster.start(others[0]);
-    append(&mut client, &mut cluster, &key, 1, b"its old disk makes a majority");
+    client.append_times(&mut cluster, &key, 1, b"its old disk makes a majority");
 }

@@ -28,7 +28,7 @@ fn with_a_stopped_follower(segment_bytes: usize, writes: usize) -> (Cluster, Nod
     }
     cluster.run_until(3_000, |cluster| cluster.is_settled() && cluster.sleeps());
     // Within a second it is said on the disk, too, that all of it is durable.
-    (0..1_000).for_each(|_| cluster.round());
+    cluster.run_rounds(1_000);
     let leads = |id: &NodeId| groups().any(|group| cluster.leader(group) == Some(*id));
     let node = cluster.ids().into_iter().find(|id| !leads(id)).expect("two groups, three nodes");
     cluster.crash(node);
@@ -90,12 +90,12 @@ fn every_byte_of_a_small_log_is_repaired_or_refused() {
     let good: Disk = cluster.disk_mut(node).clone();
     let whole = losses(&cluster.found(node).expect("nothing is wrong"));
     let mut tally = Tally::new();
-    for (&segment, bytes) in &good.segments {
+    for (&segment, bytes) in &good.log.files {
         for at in 0..bytes.len() {
-            cluster.disk_mut(node).segments.get_mut(&segment).expect("it is there")[at] ^= 0x10;
+            cluster.disk_mut(node).log.files.get_mut(&segment).expect("it is there")[at] ^= 0x10;
             let what = format!("{segment}, byte {at}");
             tally.count(cluster.found(node), &whole, &what, (segment, at));
-            cluster.disk_mut(node).segments.get_mut(&segment).expect("it is there")[at] ^= 0x10;
+            cluster.disk_mut(node).log.files.get_mut(&segment).expect("it is there")[at] ^= 0x10;
         }
     }
     let Tally { repaired, refused, harmless, classes } = tally;
@@ -103,7 +103,7 @@ fn every_byte_of_a_small_log_is_repaired_or_refused() {
     assert!(repaired > 1_000 && classes.len() > 5, "{classes:?}");
     for (what, (segment, at)) in classes {
         *cluster.disk_mut(node) = good.clone();
-        cluster.disk_mut(node).segments.get_mut(&segment).expect("it is there")[at] ^= 0x10;
+        cluster.disk_mut(node).log.files.get_mut(&segment).expect("it is there")[at] ^= 0x10;
         heals(&mut cluster, node, &what);
     }
 }
@@ -115,11 +115,12 @@ fn every_lost_or_misdirected_write_is_repaired_or_refused() {
     let good: Disk = cluster.disk_mut(node).clone();
     let whole = losses(&cluster.found(node).expect("nothing is wrong"));
     let blocks: Vec<(SegmentId, usize)> = good
-        .segments
+        .log
+        .files
         .iter()
         .flat_map(|(&segment, bytes)| (0..bytes.len()).step_by(BLOCK).map(move |at| (segment, at)))
         .collect();
-    let content = |(segment, at): (SegmentId, usize)| &good.segments[&segment][at..at + BLOCK];
+    let content = |(segment, at): (SegmentId, usize)| &good.log.files[&segment][at..at + BLOCK];
     let written = |block: &&(SegmentId, usize)| content(**block).iter().any(|&byte| byte != 0);
     let mut tally = Tally::new();
     for &meant in blocks.iter().filter(written) {
@@ -144,10 +145,10 @@ fn every_lost_or_misdirected_write_is_repaired_or_refused() {
 fn disk_after(good: &Disk, meant: (SegmentId, usize), arrived: (SegmentId, usize)) -> Disk {
     let mut disk = good.clone();
     let mut put = |(segment, at): (SegmentId, usize), bytes: &[u8]| {
-        let file = disk.segments.get_mut(&segment).expect("it is there");
+        let file = disk.log.files.get_mut(&segment).expect("it is there");
         file[at..at + BLOCK].copy_from_slice(bytes);
     };
-    let content = |(segment, at): (SegmentId, usize)| &good.segments[&segment][at..at + BLOCK];
+    let content = |(segment, at): (SegmentId, usize)| &good.log.files[&segment][at..at + BLOCK];
     if arrived < meant || content(arrived).iter().all(|&byte| byte == 0) {
         put(arrived, content(meant));
     }
@@ -272,14 +273,14 @@ fn a_lost_restart_of_a_group_is_repaired() {
     let mark = cluster.brief(node)[0].snapshot_index;
     // As many as begin a segment, whose preamble says it once more.
     write(&mut cluster, 10);
-    (0..1_000).for_each(|_| cluster.round());
+    cluster.run_rounds(1_000);
     assert_eq!(cluster.brief(node)[0].snapshot_index, mark, "no other snapshot covers anything");
     cluster.crash(node);
 
     let (segment, at) = batch_with(cluster.disk_mut(node), "reset");
     assert_ne!(batch_with(cluster.disk_mut(node), "standing reset").0, segment);
     // The header: what the batch held, nobody knows.
-    cluster.disk_mut(node).segments.get_mut(&segment).expect("it is there")[at + 20] ^= 0x10;
+    cluster.disk_mut(node).log.files.get_mut(&segment).expect("it is there")[at + 20] ^= 0x10;
     let found = cluster.found(node).expect("a batch among others");
     assert!(found.log.lost_any && found.log.groups[&group].entries.is_empty());
     heals(&mut cluster, node, "a restart");
@@ -292,7 +293,7 @@ fn a_lost_restart_of_a_group_is_repaired() {
 /// Where the last batch with a record of this kind begins.
 fn batch_with(disk: &Disk, kind: &str) -> (SegmentId, usize) {
     let mut view = LogView::default();
-    for (&segment, bytes) in &disk.segments {
+    for (&segment, bytes) in &disk.log.files {
         view.push(SegmentView::of(segment, bytes));
     }
     let has = |records: &[RecordView]| records.iter().any(|record| record.kind == kind);
@@ -304,7 +305,7 @@ fn batch_with(disk: &Disk, kind: &str) -> (SegmentId, usize) {
 /// The payloads of batches with copies: where they begin.
 fn copies(disk: &Disk) -> Vec<(SegmentId, usize)> {
     let mut view = LogView::default();
-    for (&segment, bytes) in &disk.segments {
+    for (&segment, bytes) in &disk.log.files {
         view.push(SegmentView::of(segment, bytes));
     }
     let (start, upto) = (view.start(), view.durable_upto());
@@ -339,7 +340,7 @@ fn a_damaged_copy_costs_its_group_a_doubt_only_where_the_original_is_gone() {
     let (mut lost, mut harmless) = (0, 0);
     for (segment, at) in copies(&good) {
         *cluster.disk_mut(node) = good.clone();
-        cluster.disk_mut(node).segments.get_mut(&segment).expect("it is there")[at] ^= 0x10;
+        cluster.disk_mut(node).log.files.get_mut(&segment).expect("it is there")[at] ^= 0x10;
         let found = cluster.found(node).expect("a batch among others");
         assert_eq!(found.log.damage.len(), 1, "{segment}, byte {at}");
         assert_ne!(found.log.groups[&busy].doubt_kind(), Some(DoubtRecord::VOTES));
@@ -361,12 +362,10 @@ fn a_node_whose_log_was_once_damaged_takes_the_place_of_a_dead_one() {
         ([1, 2, 4].map(NodeId), Cluster::new(4, GROUPS, 1 << 20, 11));
     let mut client = Client::open(&mut cluster, 1, GroupId(2));
     let key = key_of(&cluster, GroupId(2), "k");
-    for _ in 0..30 {
-        client.write(&mut cluster, OperationKind::Append, &key, b"x");
-    }
+    client.append_times(&mut cluster, &key, 30, b"x");
     assert!(!cluster.holders(GroupId(1)).contains(&successor));
     cluster.crash(successor);
-    cluster.disk_mut(successor).segments.values_mut().next().unwrap()[10 * BLOCK..][..BLOCK]
+    cluster.disk_mut(successor).log.files.values_mut().next().unwrap()[10 * BLOCK..][..BLOCK]
         .fill(7);
     assert!(cluster.found(successor).unwrap().log.lost_any);
     heals(&mut cluster, successor, "a lost batch");

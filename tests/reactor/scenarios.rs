@@ -10,11 +10,7 @@ const G1: GroupId = GroupId(1);
 const SEGMENT_BYTES: usize = 48 << 20;
 
 fn started(groups: u32, seed: u64) -> Cluster {
-    let mut cluster = Cluster::new(3, groups, SEGMENT_BYTES, seed);
-    cluster.run_until(1_000, |cluster| {
-        (1..=groups).all(|group| cluster.leader(GroupId(group)).is_some()) && cluster.is_settled()
-    });
-    cluster
+    Cluster::new(3, groups, SEGMENT_BYTES, seed).once_led(groups)
 }
 
 #[test]
@@ -40,16 +36,14 @@ fn what_is_written_is_read_on_every_node() {
         assert_eq!(reply.answers[0].1, b"onetwo", "{node}");
         assert!(reply.answers[0].0.index >= second.index, "{node}");
     }
-    cluster.run_until(1_000, |cluster| cluster.is_settled());
-    cluster.assert_replicas_agree();
+    cluster.assert_converges(1_000);
 }
 
 #[test]
 fn a_follower_names_the_leader_and_does_nothing() {
     let mut cluster = started(3, 3);
     let mut client = Client::open(&mut cluster, 1, G1);
-    let leader = cluster.leader(G1).expect("started");
-    let follower = cluster.ids().into_iter().find(|id| *id != leader).expect("three nodes");
+    let (leader, follower) = cluster.leader_and_follower(G1);
     client.sequence += 1;
     let frame = client.frame(OperationKind::Put, &key_of(&cluster, G1, "k"), b"v");
     let connection = client.send(&mut cluster, follower, &frame);
@@ -86,14 +80,10 @@ fn a_lost_leader_is_replaced_and_comes_back() {
     let mut cluster = started(3, 6);
     let mut client = Client::open(&mut cluster, 1, G1);
     let key = key_of(&cluster, G1, "k");
-    for _ in 0..20 {
-        client.write(&mut cluster, OperationKind::Append, &key, b"x");
-    }
+    client.append_times(&mut cluster, &key, 20, b"x");
     let old = cluster.leader(G1).expect("started");
     cluster.crash(old);
-    for _ in 0..20 {
-        client.write(&mut cluster, OperationKind::Append, &key, b"y");
-    }
+    client.append_times(&mut cluster, &key, 20, b"y");
     assert_ne!(cluster.leader(G1), Some(old));
     cluster.start(old);
     cluster.run_until(5_000, |cluster| cluster.is_up(old) && cluster.is_settled());
@@ -121,27 +111,18 @@ fn everything_acknowledged_survives_the_loss_of_all_nodes_at_once() {
     let mut cluster = started(3, 8);
     let mut client = Client::open(&mut cluster, 1, G1);
     let key = key_of(&cluster, G1, "k");
-    for _ in 0..50 {
-        client.write(&mut cluster, OperationKind::Append, &key, b"z");
-    }
-    for id in cluster.ids() {
-        cluster.crash(id);
-    }
-    for id in 1..=3 {
-        cluster.start(NodeId(id));
-    }
+    client.append_times(&mut cluster, &key, 50, b"z");
+    cluster.restart_all();
     let last = client.write(&mut cluster, OperationKind::Append, &key, b"!");
     assert_eq!(last.number, 51);
-    cluster.run_until(5_000, |cluster| cluster.is_settled());
-    cluster.assert_replicas_agree();
+    cluster.assert_converges(5_000);
 }
 
 #[test]
 fn a_node_that_comes_back_applies_a_little_in_each_turn() {
     let mut cluster = started(1, 4);
     let mut client = Client::open(&mut cluster, 1, G1);
-    let leader = cluster.leader(G1).expect("started");
-    let back = cluster.ids().into_iter().find(|id| *id != leader).expect("three nodes");
+    let (_, back) = cluster.leader_and_follower(G1);
     cluster.crash(back);
     let value = vec![b'v'; 600 << 10];
     for i in 0..12 {
@@ -165,8 +146,7 @@ fn a_node_that_comes_back_applies_a_little_in_each_turn() {
 fn segments_are_recycled_and_a_far_follower_gets_a_snapshot() {
     let mut cluster = started(1, 9);
     let mut client = Client::open(&mut cluster, 1, G1);
-    let leader = cluster.leader(G1).expect("started");
-    let far = cluster.ids().into_iter().find(|id| *id != leader).expect("three nodes");
+    let (leader, far) = cluster.leader_and_follower(G1);
     cluster.crash(far);
     let value = vec![b'v'; 900 << 10];
     for i in 0..220 {
@@ -175,16 +155,13 @@ fn segments_are_recycled_and_a_far_follower_gets_a_snapshot() {
     let status = cluster.status(leader);
     assert!(status.snapshots > 0, "the log was trimmed: {status:?}");
     cluster.start(far);
-    cluster.run_until(20_000, |cluster| cluster.is_settled());
-    cluster.assert_replicas_agree();
+    cluster.assert_converges(20_000);
     let snapshot = &cluster.status(far).groups[0].snapshot_index;
     assert!(snapshot.0 > 0, "it was caught up by a snapshot");
     // And it can start from what it was sent.
-    cluster.crash(far);
-    cluster.start(far);
+    cluster.restart(far);
     client.write(&mut cluster, OperationKind::Put, "key-0", b"after");
-    cluster.run_until(5_000, |cluster| cluster.is_settled());
-    cluster.assert_replicas_agree();
+    cluster.assert_converges(5_000);
 }
 
 /// A cluster in which a follower was away while 18 MiB were written, to so many keys: far more than
@@ -195,8 +172,7 @@ fn caught_up(seed: u64, keys: u32) -> (Cluster, NodeId, NodeId) {
     cluster.restart_all();
     cluster.run_until(2_000, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
     let mut client = Client::open(&mut cluster, 1, G1);
-    let leader = cluster.leader(G1).expect("settled");
-    let far = cluster.ids().into_iter().find(|id| *id != leader).expect("three nodes");
+    let (leader, far) = cluster.leader_and_follower(G1);
     cluster.crash(far);
     let value = vec![b'v'; 300 << 10];
     for i in 0..60 {
@@ -206,8 +182,7 @@ fn caught_up(seed: u64, keys: u32) -> (Cluster, NodeId, NodeId) {
     assert!(held < 3 << 20, "{held} bytes of 18 MiB in memory");
     cluster.sent.clear();
     cluster.start(far);
-    cluster.run_until(5_000, |cluster| cluster.is_settled());
-    cluster.assert_replicas_agree();
+    cluster.assert_converges(5_000);
     (cluster, leader, far)
 }
 
@@ -240,16 +215,14 @@ fn entries_damaged_on_the_leaders_disk_are_never_sent() {
     cluster.restart_all();
     cluster.run_until(2_000, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
     let mut client = Client::open(&mut cluster, 1, G1);
-    let leader = cluster.leader(G1).expect("settled");
-    let far = cluster.ids().into_iter().find(|id| *id != leader).expect("three nodes");
+    let (leader, far) = cluster.leader_and_follower(G1);
     cluster.crash(far);
     for i in 0..20 {
         client.write(&mut cluster, OperationKind::Put, &format!("key-{}", i % 8), b"value");
     }
     cluster.damage(leader, b"key-3");
     cluster.start(far);
-    cluster.run_until(5_000, |cluster| cluster.is_settled());
-    cluster.assert_replicas_agree();
+    cluster.assert_converges(5_000);
     let snapshot = cluster.status(far).groups[0].snapshot_index;
     assert!(snapshot.0 > 0, "it was caught up by a snapshot");
 }
@@ -298,9 +271,7 @@ fn the_same_seed_gives_the_same_bytes() {
         let mut cluster = started(3, seed);
         let mut client = Client::open(&mut cluster, 1, G1);
         let key = key_of(&cluster, G1, "k");
-        for _ in 0..10 {
-            client.write(&mut cluster, OperationKind::Append, &key, b"x");
-        }
+        client.append_times(&mut cluster, &key, 10, b"x");
         let leader = cluster.leader(G1).expect("started");
         cluster.crash(leader);
         client.write(&mut cluster, OperationKind::Append, &key, b"y");

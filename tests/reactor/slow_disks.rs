@@ -13,7 +13,7 @@ const FOLLOWER: NodeId = NodeId(3);
 
 fn started(lanes: u16) -> (Cluster, Client) {
     let mut cluster = Cluster::with_lanes(lanes, 4 << 20);
-    (0..300).for_each(|_| cluster.round());
+    cluster.run_rounds(300);
     cluster.run_until(2_000, |it| it.leader(GROUP) == Some(LEADER) && it.is_settled());
     let mut client = Client::open(&mut cluster, 1, GROUP);
     client.write(&mut cluster, OperationKind::Put, "key", b"value");
@@ -41,7 +41,7 @@ fn a_leader_whose_disk_hangs_hands_over_and_leads_again_once_it_answers() {
         let outcome = Client::answer(&mut cluster, waiting, 250).map(|reply| reply.outcome);
         assert_eq!(outcome, Some(Outcome::NotLeader), "{lanes} lanes");
         for _ in 0..10 {
-            (0..100).for_each(|_| cluster.round());
+            cluster.run_rounds(100);
             assert!(![GROUP, META].map(|it| cluster.leader(it)).contains(&Some(LEADER)));
             client.write(&mut cluster, OperationKind::Put, "key", b"later");
         }
@@ -89,7 +89,7 @@ fn a_core_that_stood_still_does_not_blame_its_disk() {
     let (mut cluster, mut client) = started(1);
     cluster.held.insert(FOLLOWER);
     client.write(&mut cluster, OperationKind::Put, "key", b"later");
-    (0..30).for_each(|_| cluster.round());
+    cluster.run_rounds(30);
     // The write is now older than the election timeout, but the follower has watched it for only a third of that.
     cluster.now = cluster.now + Micros::from_millis(75);
     cluster.round();

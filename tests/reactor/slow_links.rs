@@ -17,7 +17,7 @@ fn started(groups: u32, segment_bytes: usize) -> (Cluster, Vec<Client>) {
     (cluster.election_timeout, cluster.entries_memory_max) = (Micros::from_secs(1), 1 << 16);
     cluster.before_the_first_start();
     cluster.restart_all();
-    (0..500).for_each(|_| cluster.round());
+    cluster.run_rounds(500);
     let open = |group| {
         let client = Client::open(&mut cluster, u64::from(group), GroupId(group));
         cluster.administer(LEADER, client.group, GroupOperation::Transfer { node: LEADER });
@@ -25,7 +25,7 @@ fn started(groups: u32, segment_bytes: usize) -> (Cluster, Vec<Client>) {
         client
     };
     let clients = (1..=groups).map(open).collect();
-    (0..500).for_each(|_| cluster.round());
+    cluster.run_rounds(500);
     (cluster, clients)
 }
 

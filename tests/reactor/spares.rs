@@ -48,7 +48,7 @@ fn lose_spares(cluster: &mut Cluster) {
     for node in SPARES {
         cluster.crash(node);
     }
-    (0..LONG).for_each(|_| cluster.round());
+    cluster.run_rounds(LONG);
 }
 
 /// Asks for both drains first: without the nodes' reports, the map would give replicas to the other spare.
@@ -81,7 +81,7 @@ fn lost_spares_hold_up_nothing_and_delete_their_replicas_if_they_return() {
     for node in SPARES {
         cluster.start(node);
     }
-    (0..1_000).for_each(|_| cluster.round());
+    cluster.run_rounds(1_000);
     assert_eq!(cluster.users[&SPARES[0]].1, Freshness::Unconfirmed, "they have missed a change");
     for node in SPARES {
         cluster.crash(node);
@@ -108,7 +108,7 @@ fn a_group_that_has_yet_to_give_a_slot_away_is_waited_for() {
     cluster.governed(N1, &PlacementOperation::Move { slots: vec![(0, 0)], to: G1 });
     drain_spares(&mut cluster);
     change(&mut cluster, N1, 7);
-    (0..2 * LONG).for_each(|_| cluster.round());
+    cluster.run_rounds(2 * LONG);
     assert_eq!((answers(&mut cluster), groups(&cluster)), (vec![], vec![1, 2]));
     assert_eq!(unready(&cluster), ["group g2 has no leader"]);
     let removal = cluster.govern(N1, &PlacementOperation::RemoveNode { node: SPARES[0] });
@@ -155,14 +155,13 @@ fn an_upgrade_from_version_5_ends_once_lost_spares_are_removed() {
     let mut cluster = cluster(ClusterVersion::FIFTH, G1);
     lose_spares(&mut cluster);
     for node in HOLDERS {
-        cluster.crash(node);
-        cluster.start(node);
+        cluster.restart(node);
     }
     drain_spares(&mut cluster);
     for node in SPARES {
         cluster.governed(N1, &PlacementOperation::RemoveNode { node });
     }
     cluster.run_until(LONG, |it| it.reactor(N1).cluster_version() == ClusterVersion::NEWEST);
-    (0..31_000).for_each(|_| cluster.round());
+    cluster.run_rounds(31_000);
     assert_eq!(groups(&cluster), [1, 3]);
 }

@@ -407,8 +407,7 @@ impl Storm {
 
     /// Every acknowledged record is in its key's value, once, where its answer said.
     fn check_values(&mut self) {
-        self.cluster.run_until(CALM_ROUNDS, |cluster| cluster.is_settled());
-        self.cluster.assert_replicas_agree();
+        self.cluster.assert_converges(CALM_ROUNDS);
         for id in self.cluster.ids() {
             let status = self.cluster.status(id);
             self.log_reads += status.log_reads;

@@ -25,11 +25,9 @@ struct Scene {
 impl Scene {
     /// `far` has just been started.
     fn new(seed: u64) -> Self {
-        let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, seed);
-        cluster.run_until(1_000, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
+        let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, seed).once_led(1);
         let mut client = Client::open(&mut cluster, 1, G1);
-        let leader = cluster.leader(G1).expect("started");
-        let far = cluster.ids().into_iter().find(|id| *id != leader).expect("three nodes");
+        let (leader, far) = cluster.leader_and_follower(G1);
         cluster.crash(far);
         for i in 0..KEYS * 12 {
             let value = vec![u8::try_from(i / KEYS).expect("small"); VALUE_BYTES];
@@ -75,7 +73,7 @@ fn a_transfer_goes_on_where_its_link_was_reset() {
     for part in 1..=3 {
         scene.run_until_sent(STATE_BYTES * part / 4);
         scene.cluster.cuts.insert((scene.leader, scene.far));
-        (0..SHORT).for_each(|_| scene.cluster.round());
+        scene.cluster.run_rounds(SHORT);
         scene.cluster.cuts.clear();
         scene.cluster.reset_link(scene.leader, scene.far);
     }
@@ -92,7 +90,7 @@ fn lost_pieces_and_lost_answers_are_noticed_without_a_reset() {
         let (leader, far) = (scene.leader, scene.far);
         let cut = if from_leader { (leader, far) } else { (far, leader) };
         scene.cluster.cuts.insert(cut);
-        (0..SHORT).for_each(|_| scene.cluster.round());
+        scene.cluster.run_rounds(SHORT);
         scene.cluster.cuts.clear();
         let sent = scene.finish();
         assert!(sent < STATE_BYTES * 2, "{sent} of {STATE_BYTES}");
@@ -103,8 +101,7 @@ fn lost_pieces_and_lost_answers_are_noticed_without_a_reset() {
 fn a_receiver_that_starts_again_is_sent_the_whole_again() {
     let mut scene = Scene::new(35);
     scene.run_until_sent(STATE_BYTES / 2);
-    scene.cluster.crash(scene.far);
-    scene.cluster.start(scene.far);
+    scene.cluster.restart(scene.far);
     let sent = scene.finish();
     assert!(sent < STATE_BYTES * 5 / 2, "{sent} of {STATE_BYTES}");
 }

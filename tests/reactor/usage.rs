@@ -3,7 +3,6 @@
 use sunstar::base::{GroupId, NodeId, Slot};
 use sunstar::kv::Limits;
 use sunstar::reactor::CoreUsage;
-use sunstar::wire::client::OperationKind;
 
 use super::client::{Client, key_of};
 use super::cluster::Cluster;
@@ -47,9 +46,7 @@ fn a_follower_counts_the_reads_that_it_serves_and_no_writes() {
     let (mut client, key) = (Client::open(&mut cluster, 1, G1), key_of(&cluster, G1, "k"));
     let leader = cluster.leader(G1).expect("it has answered");
     let follower = cluster.ids().into_iter().find(|&it| it != leader).expect("there are three");
-    for _ in 0..64 {
-        client.write(&mut cluster, OperationKind::Append, &key, b"x");
-    }
+    client.append_times(&mut cluster, &key, 64, b"x");
     cluster.run_until(1_000, |cluster| cluster.is_settled());
     let written = usage(&mut cluster, follower);
     assert!(written.followed.is_empty() && written.hottest.is_empty(), "{written:?}");

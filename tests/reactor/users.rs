@@ -94,7 +94,7 @@ fn a_change_waits_for_the_disks_of_a_majority() {
     let mut cluster = cluster(3, 1);
     cluster.keep_no_map = [NodeId(2), NodeId(3)].into();
     change(&mut cluster, NodeId(2), 7);
-    (0..3_000).for_each(|_| cluster.round());
+    cluster.run_rounds(3_000);
     assert!(
         all_agree(&mut cluster) && cluster.users[&NodeId(3)].0.bytes == [7],
         "enforced all the same"
@@ -128,7 +128,7 @@ fn users_wait_until_every_node_knows_them() {
     let mut cluster = Cluster::new(3, 1, 256 << 10, 1);
     cluster.older.insert(NodeId(3));
     cluster.restart_all();
-    (0..1_000).for_each(|_| cluster.round());
+    cluster.run_rounds(1_000);
     change(&mut cluster, NodeId(1), 7);
     cluster.run_until(100, |it| answers(it) == [(7, Err(GroupReason::NotReady))]);
     assert!(all_agree(&mut cluster));

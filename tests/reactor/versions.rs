@@ -50,8 +50,7 @@ fn a_new_cluster_goes_by_the_newest_version_at_once() {
     for nodes in [1, 3] {
         let mut cluster = Cluster::new(nodes, 2, 1 << 20, 1);
         cluster.run_until(1_000, |cluster| versions(cluster) == [ClusterVersion::NEWEST.0]);
-        cluster.run_until(ROUNDS, |cluster| cluster.is_settled());
-        cluster.assert_replicas_agree();
+        cluster.assert_converges(ROUNDS);
         // It is in the logs, and in the snapshots that take their place.
         cluster.restart_all();
         cluster.run_until(ROUNDS, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
@@ -89,7 +88,7 @@ fn a_node_that_is_down_is_waited_for() {
     cluster.crash(NodeId(3));
     exchange(&mut cluster, NodeId(1), false);
     exchange(&mut cluster, NodeId(2), false);
-    (0..2_000).for_each(|_| cluster.round());
+    cluster.run_rounds(2_000);
     assert_eq!(versions(&cluster), [ClusterVersion::FIRST.0]);
     cluster.older.clear();
     cluster.start(NodeId(3));
@@ -107,7 +106,7 @@ fn scatter(cluster: &mut Cluster) -> Option<GroupRefusal> {
 }
 
 fn await_newest_map(cluster: &mut Cluster) {
-    (0..100).for_each(|_| cluster.round());
+    cluster.run_rounds(100);
     let map = cluster.map_of(NodeId(1));
     let owned = [G1, GroupId(2)].map(|group| (group, map.owned(group)));
     cluster.run_until(4 * ROUNDS, |cluster| {
@@ -132,7 +131,7 @@ fn groups_need_no_epoch_that_the_shard_master_has_forgotten() {
 fn an_idle_cluster_takes_up_a_version_that_is_held_back_no_longer() {
     let mut cluster = started_by_an_older_program(6);
     for id in cluster.ids() {
-        (0..1_000).for_each(|_| cluster.round());
+        cluster.run_rounds(1_000);
         assert_eq!(versions(&cluster), [ClusterVersion::FIRST.0]);
         cluster.step(id, Input::HoldVersion { newest: ClusterVersion::NEWEST });
     }
@@ -142,7 +141,7 @@ fn an_idle_cluster_takes_up_a_version_that_is_held_back_no_longer() {
 #[test]
 fn the_first_version_keeps_the_epochs_it_needs_and_may_end_in_the_middle_of_a_move() {
     let mut cluster = started_by_an_older_program(5);
-    (0..500).for_each(|_| cluster.round());
+    cluster.run_rounds(500);
     let refusal = scatter(&mut cluster).expect("more than the history holds");
     assert!(refusal.message.contains("oldest epoch"), "{refusal:?}");
     for id in cluster.ids() {
@@ -187,8 +186,7 @@ fn a_node_without_replicas_splits_only_once_it_has_met_an_older_program() {
         let advice = |cluster: &Cluster| cluster.reactor(spare).can_commit_across(cluster.now);
         cluster.run_until(ROUNDS, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
         assert!(cluster.replicas(spare).is_empty());
-        cluster.crash(spare);
-        cluster.start(spare);
+        cluster.restart(spare);
         assert_eq!(advice(&cluster), None);
         cluster.run_until(ROUNDS, |cluster| advice(cluster).is_some());
         assert_eq!(advice(&cluster), Some(!is_older));

@@ -3,8 +3,8 @@
 use sunstar_base::checksum::crc32c;
 use sunstar_base::{CoreId, Index, NodeId, Term, Time};
 
-use super::disk::{Disk, config};
 use super::scenario::{Bench, G1, indices};
+use crate::testing::{Disk, config};
 use crate::{
     BLOCK, BatchNumber, DoubtRecord, EndMark, EndMarkFault, HardStateRecord, LogError, SegmentId,
 };

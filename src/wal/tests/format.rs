@@ -5,7 +5,7 @@ use expect_test::expect_file;
 use sunstar_base::hex_dump;
 use sunstar_base::{Bytes, ClusterId, GroupId, Incarnation, Index, NodeId, Term, WallTime};
 
-use super::disk::{Disk, config};
+use crate::testing::{Disk, config};
 use crate::{BLOCK, EntryRecord, HardStateRecord, Log, SegmentId, SnapshotMark, Superblock};
 
 #[test]

@@ -2,7 +2,7 @@
 
 use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 
-use super::disk::{Disk, config};
+use crate::testing::{Disk, config};
 use crate::{
     BLOCK, BatchNumber, EntryRecord, HardStateRecord, Log, LogError, LogView, SegmentId,
     SegmentView,

@@ -1,7 +1,6 @@
 //! The log as a whole: what is written is found again, whatever happens in between.
 
 mod damage;
-mod disk;
 mod end_mark;
 mod format;
 mod inspect;

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, VecDeque};
 use fastrand::Rng;
 use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 
-use super::disk::{Disk, config};
 use super::transcript::transcribe;
 use crate::record::{GroupRecord, Record};
+use crate::testing::{Disk, config};
 use crate::{
     BatchNumber, EntryRecord, HardStateRecord, Log, LogConfig, RecoveredGroup, SnapshotMark,
     Stretch, Write,

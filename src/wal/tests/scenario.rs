@@ -2,7 +2,7 @@
 
 use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 
-use super::disk::{Disk, config};
+use crate::testing::{Disk, config};
 use crate::{
     BLOCK, BatchNumber, DoubtRecord, EntryRecord, HardStateRecord, Log, LogConfig, LogError,
     Recovered, RecoveredGroup, SegmentId, SnapshotMark, Write,
@@ -595,10 +595,7 @@ fn the_lost_head_of_the_newest_segment_is_found() {
 fn a_log_of_nothing_but_headers_is_refused() {
     let mut bench = Bench::new(16);
     let mut index = 0;
-    while bench.log.live_segments() < 3 {
-        index += 1;
-        bench.write(G1, index, &[1; 3000]);
-    }
+    bench.fill(&mut index, 3);
     bench.disk.files.values_mut().for_each(|file| file[BLOCK..].fill(0));
     let error = bench.disk.recover(&bench.config).expect_err("all of it is gone");
     assert_eq!(error, LogError::Missing { start: BatchNumber(1) });
@@ -668,10 +665,7 @@ fn the_chain_refuses_a_successor_of_another_batch() {
 fn a_segment_given_up_by_a_lost_batch_is_not_written_over() {
     let mut bench = Bench::new(16);
     let mut index = 0;
-    while bench.log.live_segments() < 2 {
-        index += 1;
-        bench.write(G1, index, &[1; 3000]);
-    }
+    bench.fill(&mut index, 2);
     bench.log.trim(G1, Index(index));
     assert_eq!(bench.log.live_segments(), 1);
     for index in index + 1..=index + 2 {

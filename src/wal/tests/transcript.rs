@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use sunstar_base::limits::PEER_FRAME_BODY_MAX;
 use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 
-use super::disk::{Disk, config};
+use crate::testing::{Disk, config};
 use crate::{
     BLOCK, DoubtRecord, EntryRecord, HardStateRecord, Log, LogConfig, LogError, RecoveredGroup,
     SEGMENT_BYTES_MIN, SegmentId, SnapshotMark, Transcript, TranscriptStep,

@@ -91,13 +91,13 @@ impl Cluster {
                 node.completions.push((now, Completion::NoSegment(prepare.segment)));
                 continue;
             }
-            disk.segments.insert(prepare.segment, vec![0; self.segment_bytes]);
+            disk.log.files.insert(prepare.segment, vec![0; self.segment_bytes]);
             node.completions.push((now, Completion::Segment(prepare.segment)));
         }
         for segment in effects.segment_removals {
             self.removed_segments += 1;
             *self.room.entry(id).or_default() += if self.crowded { 0 } else { self.segment_bytes };
-            disk.segments.remove(&segment).expect("only what is there is removed");
+            disk.log.files.remove(&segment).expect("only what is there is removed");
         }
         for (due, write) in due.into_iter().zip(effects.log_writes) {
             self.trace = crc32c_append(self.trace, &write.bytes);

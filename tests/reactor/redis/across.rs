@@ -1,7 +1,6 @@
 //! Commands, transactions and scripts on keys of several groups. `a`, `b` and `c` lie in three.
 
 use sunstar::base::{ClusterVersion, GroupId, NodeId, Slot};
-use sunstar::reactor::PlacementOperation;
 
 use crate::front_door::Door;
 
@@ -162,8 +161,7 @@ fn a_decision_stays_until_every_slot_has_run_wherever_it_has_moved() {
     for key in [b"a", b"b"] {
         let slot = Slot::of_key(key);
         let to = GroupId(door.cluster.map().group_of(slot).0 % 3 + 1);
-        let slots = vec![(slot.number(), slot.number())];
-        door.cluster.governed(NodeId(1), &PlacementOperation::Move { slots, to });
+        door.cluster.move_slot(slot, to);
     }
     door.pass(12_000);
     door.lost = None;
@@ -222,8 +220,7 @@ fn a_reactor_advises_splitting_only_once_it_knows_that_the_version_is_too_low() 
         let advice =
             |door: &Door| door.cluster.reactor(NodeId(2)).can_commit_across(door.cluster.now);
         assert_eq!(advice(&door), Some(can));
-        door.cluster.crash(NodeId(2));
-        door.cluster.start(NodeId(2));
+        door.cluster.restart(NodeId(2));
         assert_ne!(advice(&door), Some(false), "it has heard of no leader yet");
     }
 }

@@ -14,7 +14,7 @@ const TURN: &str = "local first = redis.call('lindex', 'b', 0) \
 fn with_cached_list(door: &mut Door, node: u64) -> ConnectionId {
     let client = door.connect_to(node);
     door.call(client, "DEL a b");
-    fill(door, client, ("RPUSH", "b"), 10_000);
+    fill(door, client, "RPUSH", "b", 10_000);
     for _ in 0..10 {
         door.call(client, &eval(TURN, "a b"));
     }

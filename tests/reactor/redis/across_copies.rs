@@ -114,8 +114,7 @@ fn an_idle_group_frees_the_copy_of_a_gateway_that_has_died() {
 fn the_copies_of_a_core_share_one_room() {
     let mut cluster = cluster(1, 3);
     cluster.memory_max = 64 << 20;
-    cluster.crash(NodeId(1));
-    cluster.start(NodeId(1));
+    cluster.restart(NodeId(1));
     let (mut door, client) = with_large_keys(warmed(Door::on_every_node(cluster, 0)));
     let fill = |key: &&str| {
         format!(

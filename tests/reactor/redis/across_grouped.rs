@@ -154,8 +154,7 @@ fn the_scripts_of_a_pipeline_run_in_their_groups() {
         let reads = format!("SISMEMBER {key} {taken}\r\nSCARD {key}\r\nGET {{{key}}}taken");
         assert_eq!(door.call(client, &reads), format!(":0 :8 $1 {taken}"));
     }
-    door.cluster.run_until(1_000, |it| it.is_settled());
-    door.cluster.assert_replicas_agree();
+    door.cluster.assert_converges(1_000);
 }
 
 #[test]

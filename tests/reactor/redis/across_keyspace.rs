@@ -148,8 +148,7 @@ fn a_held_run_waits_for_held_slots_and_lets_no_slot_leave() {
     assert!(door.say_briefly(second, REPLACE).ends_with("*4 +OK :-1 :1 :1"));
     let slot = Slot::of_key(b"b");
     let to = GroupId(door.cluster.map().group_of(slot).0 % 3 + 1);
-    let slots = vec![(slot.number(), slot.number())];
-    door.cluster.governed(NodeId(1), &PlacementOperation::Move { slots, to });
+    door.cluster.move_slot(slot, to);
     door.pass(3_000);
     door.lost = None;
     assert_eq!(outcome(&mut door), WHOLE);

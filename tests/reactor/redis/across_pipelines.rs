@@ -1,7 +1,6 @@
 //! The order of pipelined commands on keys of several groups. `a`, `b` and `c` lie in three.
 
 use sunstar::base::{ClusterVersion, ConnectionId, GroupId, NodeId, Slot};
-use sunstar::reactor::PlacementOperation;
 
 use crate::front_door::Door;
 
@@ -102,8 +101,7 @@ fn a_locked_slot_stays_and_a_flush_waits() {
     door.say_briefly(writer, WRITES);
     let slot = Slot::of_key(b"b");
     let to = GroupId(door.cluster.map().group_of(slot).0 % 3 + 1);
-    let slots = vec![(slot.number(), slot.number())];
-    door.cluster.governed(NodeId(1), &PlacementOperation::Move { slots, to });
+    door.cluster.move_slot(slot, to);
     let has_moved =
         |door: &Door| door.cluster.reactor(NodeId(1)).served_slots(to).unwrap().contains(slot);
     door.pass(500);

@@ -16,7 +16,7 @@ pub(super) fn eval(source: &str, keys: &str) -> String {
 }
 
 /// Gives a key the elements from 1 to `count`.
-pub(super) fn fill(door: &mut Door, client: ConnectionId, (name, key): (&str, &str), count: usize) {
+pub(super) fn fill(door: &mut Door, client: ConnectionId, name: &str, key: &str, count: usize) {
     let arguments = if matches!(name, "HSET" | "ZADD") { "i, i" } else { "i" };
     let source = format!("for i = 1, {count} do redis.call('{name}', KEYS[1], {arguments}) end");
     assert_eq!(door.call(client, &eval(&source, key)), "$-1");
@@ -134,7 +134,7 @@ fn a_script_gets_through_although_its_keys_change_all_the_time() {
 fn a_loop_over_a_large_value_takes_few_rounds() {
     let mut door = three_groups();
     let client = door.connect_to(1);
-    fill(&mut door, client, ("RPUSH", "b"), 20_000);
+    fill(&mut door, client, "RPUSH", "b", 20_000);
     door.frames.clear();
     assert_eq!(
         door.call(client, &eval("return redis.call('set', 'a', redis.call('lpop', 'b'))", "a b")),
@@ -158,7 +158,7 @@ fn a_script_runs_again_if_a_leader_has_lost_its_copy() {
         let mut door = three_groups();
         let leader = door.cluster.leader(owner(&door, "b")).expect("it has one");
         let client = door.connect_to(leader.0 % 3 + 1);
-        fill(&mut door, client, ("SADD", "b"), 20_000);
+        fill(&mut door, client, "SADD", "b", 20_000);
         door.ask(client, &eval(source, "a b"));
         door.pass(step);
         door.cluster.hand_over(leader);
@@ -323,7 +323,7 @@ fn commands_on_the_whole_keyspace_see_what_their_script_has_written() {
         redis.call('flushdb') redis.call('select', 1) return {seen[1], seen[2], seen[3], all(), redis.call('llen', 'b')}";
     for mut door in doors(3) {
         let client = door.connect_to(1);
-        fill(&mut door, client, ("RPUSH", "b"), 5_000);
+        fill(&mut door, client, "RPUSH", "b", 5_000);
         door.call(client, "SET a 1\r\nSELECT 1\r\nSET a x\r\nSELECT 0");
         assert_eq!(door.call(client, &eval(source, "")), "*5 $4 bc20 $3 a10 $2 xy $4 bc20 :4999");
         assert_eq!(door.call(client, "DBSIZE\r\nSELECT 1\r\nDBSIZE\r\nLLEN b"), ":0 +OK :2 :4999");

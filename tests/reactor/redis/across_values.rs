@@ -38,7 +38,7 @@ fn a_large_value_of_any_type_arrives_as_it_was() {
                     "XGROUP CREATE a g 0\r\nXREADGROUP GROUP g me COUNT 2 STREAMS a >",
                 );
             }
-            _ => fill(&mut door, client, (name, "a"), 2 * MANY),
+            _ => fill(&mut door, client, name, "a", 2 * MANY),
         }
         door.call(client, "EXPIRE a 1000");
         let before = outline(&mut door, client, "a");
@@ -62,7 +62,7 @@ fn a_script_goes_on_with_a_value_that_it_has_renamed() {
         return {redis.call('exists', 'a', 'b'), redis.call('lindex', 'a', -1), redis.call('lpop', 'c')}";
     for mut door in doors(3) {
         let client = door.connect_to(1);
-        fill(&mut door, client, ("RPUSH", "a"), MANY);
+        fill(&mut door, client, "RPUSH", "a", MANY);
         assert_eq!(door.call(client, &eval(source, "a")), "*3 :1 $4 last $1 2");
         assert_eq!(door.call(client, "LLEN a\r\nLLEN b\r\nLLEN c"), ":60000 :0 :49999");
     }
@@ -73,7 +73,7 @@ fn a_rename_takes_along_what_is_written_while_it_travels() {
     let mut door = three_groups();
     let other = door.connect_to(1);
     for step in [6, 14, 22, 30] {
-        fill(&mut door, other, ("RPUSH", "a"), MANY);
+        fill(&mut door, other, "RPUSH", "a", MANY);
         let client = interrupt(&mut door, "RENAME a b", step);
         door.ask(other, "RPUSH a late");
         door.pass(QUIET);
@@ -91,7 +91,7 @@ fn a_gateway_that_dies_while_a_value_travels_leaves_one_copy() {
     for step in [12, 22, 32, 120] {
         let mut door = three_groups();
         let other = door.connect_to(1);
-        fill(&mut door, other, ("SADD", "a"), 2 * MANY);
+        fill(&mut door, other, "SADD", "a", 2 * MANY);
         door.pass(QUIET);
         let before = state_bytes(&door);
         interrupt(&mut door, "RENAME a b", step);
@@ -110,7 +110,7 @@ fn fields_keep_their_lifetimes_in_a_group_whose_date_is_far_off() {
     let mut door = skewed(&[4, 5], 120_000);
     let client = door.connect_to(1);
     for (from, to) in [("f", "c"), ("c", "f")] {
-        fill(&mut door, client, ("HSET", from), MANY);
+        fill(&mut door, client, "HSET", from, MANY);
         door.call(
             client,
             &format!("HEXPIRE {from} 60 FIELDS 1 7\r\nEXPIRE {from} 90\r\nRENAME {from} {to}"),
@@ -127,8 +127,8 @@ fn an_intersection_costs_by_its_smallest_source_and_writes_no_log() {
     let mut door = three_groups();
     let client = door.connect_to(1);
     door.call(client, "SADD a 5 6 nobody");
-    fill(&mut door, client, ("SADD", "b"), MANY);
-    fill(&mut door, client, ("ZADD", "c"), MANY);
+    fill(&mut door, client, "SADD", "b", MANY);
+    fill(&mut door, client, "ZADD", "c", MANY);
     door.pass(QUIET);
     let before = entries(&door);
     door.frames.clear();
@@ -150,7 +150,7 @@ fn events_are_those_of_the_command() {
     let heard: Vec<_> = doors(3)
         .map(|mut door| {
             let (client, listener) = (door.connect_to(1), door.connect_to(2));
-            fill(&mut door, client, ("SADD", "c"), MANY);
+            fill(&mut door, client, "SADD", "c", MANY);
             door.call(client, "CONFIG SET notify-keyspace-events KAn");
             door.call(listener, "PSUBSCRIBE __keyspace@0__:b");
             let commands = "SADD a 1;RENAME a b;RENAME b a;COPY c b;SUNIONSTORE b a c;SINTERSTORE b a d;\
@@ -169,8 +169,8 @@ fn events_are_those_of_the_command() {
 fn a_page_of_a_large_source_is_chosen_in_its_group() {
     for mut door in doors(3) {
         let client = door.connect_to(1);
-        fill(&mut door, client, ("RPUSH", "a"), MANY);
-        fill(&mut door, client, ("SADD", "c"), MANY);
+        fill(&mut door, client, "RPUSH", "a", MANY);
+        fill(&mut door, client, "SADD", "c", MANY);
         door.call(client, "MSET name:2 two name:10 ten name:59999 last");
         door.frames.clear();
         door.script(

@@ -1,7 +1,6 @@
 //! Collections and blocking commands, through a gateway.
 
 use sunstar::base::{ClusterVersion, ConnectionId, GroupId, NodeId, Slot};
-use sunstar::reactor::PlacementOperation;
 
 use crate::front_door::Door;
 
@@ -147,8 +146,7 @@ fn a_line_moves_with_its_slot() {
     assert_eq!(tell(&mut door, second, "BLPOP {t}q 0"), "");
     let slot = Slot::of_key(b"t");
     assert_ne!(door.cluster.map().group_of(slot), GroupId(1));
-    let slots = vec![(slot.number(), slot.number())];
-    door.cluster.governed(NodeId(1), &PlacementOperation::Move { slots, to: GroupId(1) });
+    door.cluster.move_slot(slot, GroupId(1));
     door.pass(2_500);
     let pusher = door.connect(3);
     assert_eq!(tell(&mut door, pusher, "RPUSH {t}q x y"), ":2");

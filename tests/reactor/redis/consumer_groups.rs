@@ -1,7 +1,6 @@
 //! Consumer groups, through a gateway.
 
 use sunstar::base::{ClusterVersion, GroupId, NodeId, Slot};
-use sunstar::reactor::PlacementOperation;
 
 use super::rivals::owner;
 use crate::front_door::Door;
@@ -25,8 +24,7 @@ fn neither_a_failover_nor_a_move_forgets_a_delivery() {
     assert_eq!(door.say(client, "XREADGROUP GROUP g c STREAMS {t}s 0"), delivery(2));
     door.ask(client, READ);
     assert_eq!(door.hear(client), "");
-    let slots = vec![(slot.number(), slot.number())];
-    door.cluster.governed(NodeId(1), &PlacementOperation::Move { slots, to: GroupId(1) });
+    door.cluster.move_slot(slot, GroupId(1));
     door.pass(2_500);
     assert_eq!(owner(&door, "t"), GroupId(1));
     door.say(producer, "XADD {t}s 3 f v");

@@ -12,8 +12,12 @@ pub(super) const MAXMEMORY: u64 = 512 << 10;
 const VALUE: usize = 1_000;
 
 pub(super) fn limited(door: &mut Door, policy: &str) -> ConnectionId {
+    configure(door, MAXMEMORY, policy)
+}
+
+pub(super) fn configure(door: &mut Door, maxmemory: u64, policy: &str) -> ConnectionId {
     let client = door.connect_to(1);
-    let command = format!("CONFIG SET maxmemory {MAXMEMORY} maxmemory-policy {policy}");
+    let command = format!("CONFIG SET maxmemory {maxmemory} maxmemory-policy {policy}");
     assert_eq!(door.call(client, &command), "+OK");
     client
 }
@@ -66,8 +70,7 @@ pub(super) fn data(door: &Door, node: NodeId) -> u64 {
 /// Every node comes to rest just below a limit, with the same keys.
 fn assert_full(door: &mut Door, limit: u64) {
     door.pass(300);
-    door.cluster.run_until(1_000, |it| it.is_settled());
-    door.cluster.assert_replicas_agree();
+    door.cluster.assert_converges(1_000);
     for node in door.cluster.ids() {
         let held = data(door, node);
         assert!((limit * 4 / 5..=limit).contains(&held), "{node} holds {held} of {limit}");
@@ -296,6 +299,5 @@ fn object_tells_of_the_use_that_the_policy_goes_by() {
     );
     // Replicas know different things, so none of it may reach the state.
     door.call(client, "EVAL return(redis.call('SET','b',redis.call('OBJECT','FREQ','a'))) 0");
-    door.cluster.run_until(1_000, |it| it.is_settled());
-    door.cluster.assert_replicas_agree();
+    door.cluster.assert_converges(1_000);
 }

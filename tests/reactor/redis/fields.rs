@@ -1,7 +1,6 @@
 //! Fields that expire, through a gateway.
 
 use sunstar::base::{GroupId, NodeId, Slot};
-use sunstar::reactor::PlacementOperation;
 
 use super::across_time::{integers, skewed};
 use super::rivals::{multi, owner};
@@ -17,8 +16,7 @@ fn a_deadline_outlasts_a_failover_and_a_move() {
     );
     let leader = door.cluster.leader(door.cluster.map().group_of(slot));
     door.crash(leader.filter(|&node| node != NodeId(1)).expect("another node leads"));
-    let slots = vec![(slot.number(), slot.number())];
-    door.cluster.governed(NodeId(1), &PlacementOperation::Move { slots, to: GroupId(1) });
+    door.cluster.move_slot(slot, GroupId(1));
     door.pass(2_500);
     assert_eq!(owner(&door, "t"), GroupId(1));
     let left = integers(&door.say(client, "HPTTL {t}h FIELDS 2 a b"));

@@ -133,7 +133,6 @@ fn a_pipeline_keeps_its_locks_while_it_waits_for_memory_and_is_told_of_memory() 
             "{replies}"
         );
         assert!(millis > 3_000, "{replies} after {millis} ms");
-        door.cluster.run_until(1_000, |it| it.is_settled());
-        door.cluster.assert_replicas_agree();
+        door.cluster.assert_converges(1_000);
     }
 }

@@ -130,8 +130,7 @@ fn scripts_may_ask_about_the_server() {
             "\"redis.call('set','a',redis.call('info','server')) return redis.call('wait',0,0)\"";
         assert!(door.call(client, &format!("EVAL {script} 1 a")).starts_with(':'));
         assert!(door.call(client, "GET a").contains("redis_version:7.4"));
-        door.cluster.run_until(1_000, |it| it.is_settled());
-        door.cluster.assert_replicas_agree();
+        door.cluster.assert_converges(1_000);
     }
 }
 

@@ -8,7 +8,6 @@ use std::fmt::Write as _;
 use expect_test::expect_file;
 use sunstar::base::call::arguments_of;
 use sunstar::base::{AlignedBuf, ClusterVersion, ConnectionId, GroupId, NodeId, Slot};
-use sunstar::reactor::PlacementOperation;
 use sunstar::wire::client::{FOLLOWS, Operation, OperationKind, Request, parse_request};
 use sunstar::wire::frame::{FrameKind, trusted_frames};
 
@@ -71,8 +70,7 @@ fn with_stale_map() -> Door {
 
 fn move_slot_of_b(door: &mut Door, to: GroupId) {
     let slot = Slot::of_key(b"b");
-    let slots = vec![(slot.number(), slot.number())];
-    door.cluster.governed(NodeId(1), &PlacementOperation::Move { slots, to });
+    door.cluster.move_slot(slot, to);
     door.cluster.run_until(20_000, |cluster| {
         cluster.reactor(NodeId(1)).served_slots(to).is_some_and(|slots| slots.contains(slot))
     });

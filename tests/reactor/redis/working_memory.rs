@@ -3,7 +3,7 @@
 use sunstar::base::eviction::POLICIES;
 use sunstar::base::{ConnectionId, NodeId};
 
-use super::eviction::{MAXMEMORY, data, each, fill, left, limited, number};
+use super::eviction::{MAXMEMORY, configure, data, each, fill, left, limited, number};
 use super::rivals::{begin_move, cluster, doors, interrupt, multi, owner, serves, warmed};
 use crate::front_door::Door;
 
@@ -11,13 +11,6 @@ const MIB: u64 = 1 << 20;
 
 fn evicted(door: &Door) -> u64 {
     door.cluster.ids().iter().map(|&node| door.cluster.brief_status(node).evicted_keys).sum()
-}
-
-fn configure(door: &mut Door, maxmemory: u64, policy: &str) -> ConnectionId {
-    let client = door.connect_to(1);
-    let command = format!("CONFIG SET maxmemory {maxmemory} maxmemory-policy {policy}");
-    assert_eq!(door.call(client, &command), "+OK");
-    client
 }
 
 /// One node with three groups and so much `--memory`.
@@ -213,7 +206,7 @@ fn without_maxmemory_a_copy_evicts_other_keys_and_never_its_source() {
 
 /// Gives a node of 8 MiB `count` keys `own…` of 2 MB in all, fills it with newer keys, and sends `commands`, which must evict
 /// only those. `kind`: the command that makes a key.
-fn assert_own_keys_stay(groups: u32, policy: &str, (kind, count): (&str, usize), commands: &str) {
+fn assert_own_keys_stay(groups: u32, policy: &str, kind: &str, count: usize, commands: &str) {
     let mut door = small_node_of(groups, 8 * MIB);
     let client = configure(&mut door, 0, policy);
     let value = "v".repeat(2_000_000 / count);
@@ -240,25 +233,25 @@ fn own_keys(count: usize, before_each: &str) -> String {
 
 #[test]
 fn sort_evicts_none_of_the_keys_that_its_patterns_name() {
-    assert_own_keys_stay(1, "allkeys-lru", ("SET", 200), "SORT {a}ids GET own* STORE out");
+    assert_own_keys_stay(1, "allkeys-lru", "SET", 200, "SORT {a}ids GET own* STORE out");
 }
 
 #[test]
 fn a_union_across_groups_evicts_none_of_its_small_sets() {
     let union = format!("SUNIONSTORE out{}", own_keys(200, " "));
-    assert_own_keys_stay(3, "allkeys-random", ("SADD", 200), &union);
+    assert_own_keys_stay(3, "allkeys-random", "SADD", 200, &union);
 }
 
 #[test]
 fn a_union_evicts_none_of_thousands_of_sets() {
     let union = format!("SUNIONSTORE out{}", own_keys(6_000, " "));
-    assert_own_keys_stay(1, "allkeys-lru", ("SADD", 6_000), &union);
+    assert_own_keys_stay(1, "allkeys-lru", "SADD", 6_000, &union);
 }
 
 #[test]
 fn a_transaction_evicts_none_of_the_keys_that_it_only_looks_at() {
     let commands = format!("PING{}; SETRANGE out 1999999 x", own_keys(200, "; EXISTS "));
-    assert_own_keys_stay(1, "allkeys-lru", ("SET", 200), &multi(&commands));
+    assert_own_keys_stay(1, "allkeys-lru", "SET", 200, &multi(&commands));
 }
 
 /// A node of 16 MiB with 8 MB of data, of which 200 KB are the field `f` of the hash `h`.
@@ -388,8 +381,7 @@ fn under_each_policy_only_data_counts_and_the_limit_holds() {
         assert_eq!(refused > 0, evicts.is_none(), "{refused} were refused");
         door.pass(300);
         assert!(door.cluster.ids().into_iter().all(|node| data(&door, node) <= LIMIT));
-        door.cluster.run_until(1_000, |it| it.is_settled());
-        door.cluster.assert_replicas_agree();
+        door.cluster.assert_converges(1_000);
     }
 }
 

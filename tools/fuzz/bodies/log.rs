@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use sunstar::base::checksum::crc32c;
-use sunstar::base::{
-    Bytes, ClusterId, CoreId, GroupId, Incarnation, Index, NodeId, Term, WallTime,
-};
+use sunstar::base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
+use sunstar::wal::testing::{Disk, config};
 use sunstar::wal::{
-    BLOCK, EntryRecord, HardStateRecord, Identity, Log, LogConfig, LogError, LogView, Recovered,
-    Recovery, SegmentId, SegmentView, SnapshotMark,
+    BLOCK, EntryRecord, HardStateRecord, Log, LogView, Recovery, SegmentId, SegmentView,
+    SnapshotMark,
 };
 
 use super::cursor::Cursor;
 
-const SEGMENT_BYTES: usize = 8 * BLOCK;
+const SEGMENT_BLOCKS: usize = 8;
+const SEGMENT_BYTES: usize = SEGMENT_BLOCKS * BLOCK;
 
 type Files = BTreeMap<SegmentId, Vec<u8>>;
 
@@ -21,21 +21,23 @@ type Files = BTreeMap<SegmentId, Vec<u8>>;
 pub(super) fn recover(input: &[u8]) {
     let mut cursor = Cursor(input);
     let reseals = cursor.flag();
-    let mut files = written();
+    let config = config(SEGMENT_BLOCKS as u64);
+    let mut disk = written(Log::new(config));
     while !cursor.is_empty() {
-        damage(&mut files, &mut cursor);
+        damage(&mut disk.files, &mut cursor);
     }
     if reseals {
-        for file in files.values_mut() {
+        for file in disk.files.values_mut() {
             reseal(file);
         }
     }
     let mut view = LogView::default();
-    for (&segment, bytes) in &files {
+    for (&segment, bytes) in &disk.files {
         view.push(SegmentView::of(segment, bytes));
     }
     let _ = view.durable_upto();
-    match (read_back(&files), read_back(&files)) {
+    let read_back = || disk.recover_with(Recovery::new(config));
+    match (read_back(), read_back()) {
         (Ok(recovered), Ok(again)) => {
             assert_eq!(recovered.groups.len(), again.groups.len());
             for (group, found) in &recovered.groups {
@@ -50,20 +52,9 @@ pub(super) fn recover(input: &[u8]) {
     }
 }
 
-fn config() -> LogConfig {
-    let identity = Identity {
-        cluster: ClusterId(0xC1),
-        node: NodeId(2),
-        incarnation: Incarnation(3),
-        core: CoreId(1),
-    };
-    LogConfig { identity, segment_bytes: SEGMENT_BYTES as u64, seed: 0x5EED }
-}
-
 /// A small log with a record of most kinds, over several segments.
-fn written() -> Files {
-    let mut log = Log::new(config());
-    let mut files = Files::new();
+fn written(mut log: Log) -> Disk {
+    let (mut disk, mut writes) = (Disk::default(), Vec::new());
     for turn in 1..=12 {
         let group = GroupId(1 + turn % 2);
         if turn % 5 == 0 {
@@ -81,38 +72,15 @@ fn written() -> Files {
             payload: Bytes::copy_of(&[b'e'; 900]),
         };
         log.stage_entry(group, record);
-        perform(&mut log, &mut files);
+        for _ in 0..4 {
+            disk.prepare(&mut log, SEGMENT_BYTES as u64);
+            log.seal(&mut writes);
+            disk.perform(&mut log, &mut writes);
+        }
     }
-    let mut writes = Vec::new();
     log.seal_idle(&mut writes);
-    for write in writes {
-        put(&mut files, write.segment, write.offset, &write.bytes);
-        log.written(write.write);
-    }
-    files
-}
-
-fn perform(log: &mut Log, files: &mut Files) {
-    for _ in 0..4 {
-        let mut wanted = Vec::new();
-        log.segments_wanted(&mut wanted);
-        for segment in wanted {
-            files.insert(segment, vec![0; SEGMENT_BYTES]);
-            log.segment_ready(segment);
-        }
-        let mut writes = Vec::new();
-        log.seal(&mut writes);
-        for write in writes {
-            put(files, write.segment, write.offset, &write.bytes);
-            log.written(write.write);
-        }
-    }
-}
-
-fn put(files: &mut Files, segment: SegmentId, offset: u64, bytes: &[u8]) {
-    let offset = usize::try_from(offset).expect("within a segment");
-    let file = files.get_mut(&segment).expect("made before it is written to");
-    file[offset..offset + bytes.len()].copy_from_slice(bytes);
+    disk.perform(&mut log, &mut writes);
+    disk
 }
 
 fn damage(files: &mut Files, cursor: &mut Cursor<'_>) {
@@ -177,26 +145,6 @@ fn reseal(file: &mut [u8]) {
         let header = crc32c(&batch[8..table]);
         batch[4..8].copy_from_slice(&header.to_le_bytes());
     }
-}
-
-fn read_back(files: &Files) -> Result<Recovered, LogError> {
-    let mut recovery = Recovery::new(config());
-    feed(files, &mut recovery)?;
-    if let Some(mut second) = recovery.second_reading() {
-        feed(files, &mut second)?;
-        recovery = second;
-    }
-    recovery.finish()
-}
-
-fn feed(files: &Files, recovery: &mut Recovery) -> Result<(), LogError> {
-    let mut ordered = Vec::new();
-    for (&segment, bytes) in files {
-        let order = recovery.inspect_head(segment, &bytes[..BLOCK])?;
-        ordered.push((order.unwrap_or(u64::MAX), segment));
-    }
-    ordered.sort_unstable();
-    ordered.iter().try_for_each(|(_, segment)| recovery.feed(*segment, &files[segment]))
 }
 
 /// Nothing damaged, and one damage of each kind, with checksums right and wrong.

@@ -287,7 +287,7 @@ pub(super) fn with_sources(command: &str) -> String {
 /// Whether it matters to a command that the client in `wait` has been served from the key. A reader takes nothing, so no read
 /// can tell. Nor does a field of the key's name matter, the destination of a `RENAME` that has found no source, or a key after
 /// the one that a pop was served from.
-pub(super) fn uses((command, reply): (&str, &str), key: &str, wait: &str) -> bool {
+pub(super) fn uses(command: &str, reply: &str, key: &str, wait: &str) -> bool {
     let reads = |name| ["DBSIZE", "EXISTS", "KEYS", "WATCH", "XRANGE", "XREAD"].contains(&name);
     command.split("; ").map(words).any(|words| {
         let named = match words[0] {

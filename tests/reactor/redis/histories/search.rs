@@ -158,9 +158,7 @@ impl<'a> Search<'a> {
         let horizon = deadline(&open[0]);
         let wait_of = |client: usize| &self.calls[client][state.ended[client]].command;
         let is_early = |call: &Call| {
-            woken
-                .iter()
-                .any(|(key, &first)| uses((&call.command, &call.reply), key, wait_of(first)))
+            woken.iter().any(|(key, &first)| uses(&call.command, &call.reply, key, wait_of(first)))
         };
         let is_reader = |call: &Call| call.command.starts_with("XREAD");
         open.retain(|&(client, call)| match self.served {

@@ -1,4 +1,7 @@
 //! A disk of segment files that can lose power, and the whole path of reading a log back from it.
+//!
+//! The tests of the log and of the reactor share it with the fuzz targets.
+#![expect(clippy::missing_panics_doc, reason = "misuse of the disk fails the test")]
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,9 +12,11 @@ use crate::{
     SegmentId, Write, WriteId,
 };
 
-pub(super) const SECTOR: usize = 512;
+/// The number of bytes that a disk writes atomically.
+const SECTOR: usize = 512;
 
-pub(super) fn identity() -> Identity {
+/// Returns an arbitrary, fixed owner of a log.
+pub fn identity() -> Identity {
     Identity {
         cluster: ClusterId(0xC1),
         node: NodeId(2),
@@ -20,40 +25,36 @@ pub(super) fn identity() -> Identity {
     }
 }
 
-pub(super) fn config(segment_blocks: u64) -> LogConfig {
+/// Returns the configuration of a log whose segments have `segment_blocks` blocks.
+pub fn config(segment_blocks: u64) -> LogConfig {
     LogConfig { identity: identity(), segment_bytes: segment_blocks * BLOCK as u64, seed: 0x5EED }
 }
 
 /// Segment files, and writes that may or may not have reached them.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Disk {
-    pub(super) files: BTreeMap<SegmentId, Vec<u8>>,
+pub struct Disk {
+    /// The contents of each segment file.
+    pub files: BTreeMap<SegmentId, Vec<u8>>,
     /// The file of the end mark.
-    pub(super) end_mark: Vec<u8>,
+    pub end_mark: Vec<u8>,
     /// Issued and not completed.
-    pub(super) in_flight: Vec<Write>,
-}
-
-impl Clone for Write {
-    fn clone(&self) -> Self {
-        Self { bytes: self.bytes.clone(), ..*self }
-    }
+    pub in_flight: Vec<Write>,
 }
 
 impl Disk {
     /// Creates what the log asks for.
-    pub(super) fn prepare(&mut self, log: &mut Log, segment_bytes: u64) {
+    pub fn prepare(&mut self, log: &mut Log, segment_bytes: u64) {
         let mut wanted = Vec::new();
         log.segments_wanted(&mut wanted);
         for segment in wanted {
-            let bytes = vec![0; usize::try_from(segment_bytes).unwrap()];
+            let bytes = vec![0; usize::try_from(segment_bytes).expect("it fits in memory")];
             assert!(self.files.insert(segment, bytes).is_none(), "{segment} exists");
             log.segment_ready(segment);
         }
     }
 
     /// Performs all of `writes`, in order.
-    pub(super) fn perform(&mut self, log: &mut Log, writes: &mut Vec<Write>) {
+    pub fn perform(&mut self, log: &mut Log, writes: &mut Vec<Write>) {
         for write in writes.drain(..) {
             self.apply(&write, |_| true);
             log.written(write.write);
@@ -61,34 +62,35 @@ impl Disk {
     }
 
     /// Raises the end mark to `end`.
-    pub(super) fn mark(&mut self, config: LogConfig, end: BatchNumber) {
+    pub fn mark(&mut self, config: LogConfig, end: BatchNumber) {
         let mut mark = EndMark::read(config, &self.end_mark);
         self.end_mark.resize(2 * BLOCK, 0);
         while let Some(write) = mark.next_write(end) {
-            let start = usize::try_from(write.offset).unwrap();
+            let start = usize::try_from(write.offset).expect("it fits in memory");
             self.end_mark[start..start + BLOCK].copy_from_slice(&write.bytes);
             mark.written();
         }
     }
 
     /// Completes the write at `position` of those in flight.
-    pub(super) fn complete(&mut self, position: usize) -> WriteId {
+    pub fn complete(&mut self, position: usize) -> WriteId {
         let write = self.in_flight.swap_remove(position);
         self.apply(&write, |_| true);
         write.write
     }
 
     /// The power fails: of each sector of what is in flight, `survives` says whether it got there.
-    pub(super) fn lose_power(&mut self, mut survives: impl FnMut() -> bool) {
+    pub fn lose_power(&mut self, mut survives: impl FnMut() -> bool) {
         for write in std::mem::take(&mut self.in_flight) {
             self.apply(&write, |_| survives());
         }
     }
 
-    fn apply(&mut self, write: &Write, mut survives: impl FnMut(usize) -> bool) {
+    /// Stores each sector of `write` for whose number `survives` returns true.
+    pub fn apply(&mut self, write: &Write, mut survives: impl FnMut(usize) -> bool) {
         assert!(write.offset.is_multiple_of(BLOCK as u64));
         assert!(write.bytes.len().is_multiple_of(BLOCK));
-        let start = usize::try_from(write.offset).unwrap();
+        let start = usize::try_from(write.offset).expect("it fits in memory");
         let file = &mut self.files.get_mut(&write.segment).expect("the file exists")[start..];
         for (number, sector) in write.bytes.chunks(SECTOR).enumerate() {
             if survives(number) {
@@ -98,8 +100,18 @@ impl Disk {
     }
 
     /// Reads everything back.
-    pub(super) fn recover(&self, config: &LogConfig) -> Result<Recovered, LogError> {
-        let mut recovery = Recovery::with_mark(*config, &EndMark::read(*config, &self.end_mark));
+    ///
+    /// # Errors
+    /// If recovery rejects the log.
+    pub fn recover(&self, config: &LogConfig) -> Result<Recovered, LogError> {
+        self.recover_with(Recovery::with_mark(*config, &EndMark::read(*config, &self.end_mark)))
+    }
+
+    /// Feeds all segment files to `recovery`, twice if it needs a second pass.
+    ///
+    /// # Errors
+    /// If recovery rejects the log.
+    pub fn recover_with(&self, mut recovery: Recovery) -> Result<Recovered, LogError> {
         self.read(&mut recovery)?;
         if let Some(mut second) = recovery.second_reading() {
             self.read(&mut second)?;
