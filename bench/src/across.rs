@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
@@ -28,12 +27,8 @@ pub(crate) struct Options {
     /// The workloads to run, with commas between them. Without it, all.
     #[arg(long, value_delimiter = ',', value_parser = WORKLOADS.map(|it| it.name))]
     only: Vec<String>,
-    /// The data directories go under it.
-    #[arg(long, default_value = "target")]
-    dir: PathBuf,
-    /// The sunstar program; without it, built by cargo, or the one beside this program.
-    #[arg(long)]
-    sunstar: Option<PathBuf>,
+    #[command(flatten)]
+    paths: nodes::Paths,
 }
 
 const KEYS: u32 = 10_000;
@@ -94,8 +89,8 @@ const WORKLOADS: [Workload; 10] = [
 /// If a command failed.
 pub(crate) fn run(options: &Options) -> Result<(), BenchError> {
     let interrupt = Interrupt::register()?;
-    let program = nodes::find(options.sunstar.as_deref())?;
-    let directories = [directory_in(&options.dir)?, directory_in(&options.dir)?];
+    let program = options.paths.program()?;
+    let directories = [directory_in(&options.paths.dir)?, directory_in(&options.paths.dir)?];
     let start = |at: usize, groups| {
         let shape = Shape {
             groups: NonZeroUsize::new(groups),
@@ -113,8 +108,8 @@ pub(crate) fn run(options: &Options) -> Result<(), BenchError> {
     {
         let measure = |doors: &[SocketAddr]| {
             std::thread::scope(|scope| {
-                let others = beside.map(|it| scope.spawn(move || rate(doors, (FEW, duration), it)));
-                let own = rate(doors, (clients.unwrap_or(options.clients), duration), operation);
+                let others = beside.map(|it| scope.spawn(move || rate(doors, FEW, duration, it)));
+                let own = rate(doors, clients.unwrap_or(options.clients), duration, operation);
                 others.map(|it| it.join().expect("it does not panic")).transpose().and(own)
             })
         };
@@ -138,7 +133,8 @@ pub(crate) fn run(options: &Options) -> Result<(), BenchError> {
 /// Operations a second of so many clients, which are spread over the nodes.
 fn rate(
     doors: &[SocketAddr],
-    (clients, duration): (usize, Duration),
+    clients: usize,
+    duration: Duration,
     operation: Operation,
 ) -> Result<f64, BenchError> {
     let connections: Vec<_> =

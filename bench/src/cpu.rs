@@ -13,10 +13,7 @@ use crate::error::BenchError;
 /// Returns the CPU time that this process has used.
 pub(crate) fn own() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
-    Duration::new(
-        u64::try_from(time.tv_sec).expect("CPU time is not negative"),
-        u32::try_from(time.tv_nsec).expect("nanoseconds below one second"),
-    )
+    Duration::try_from(time).expect("CPU time is not negative")
 }
 
 /// Returns the CPU time that the processes have used together, all threads included.

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde_json::json;
 
@@ -45,12 +45,8 @@ pub(crate) struct Options {
     /// Keys, of 16 bytes.
     #[arg(long, default_value_t = 10_000)]
     keys: u64,
-    /// The data directories go under it.
-    #[arg(long, default_value = "target")]
-    dir: PathBuf,
-    /// The sunstar program; without it, built by cargo, or the one beside this program.
-    #[arg(long)]
-    sunstar: Option<PathBuf>,
+    #[command(flatten)]
+    paths: nodes::Paths,
 }
 
 /// Nodes of each cluster, of one core each.
@@ -79,15 +75,15 @@ struct Subject {
 /// If an operation failed.
 pub(crate) fn run(options: &Options) -> Result<(), BenchError> {
     let interrupt = Interrupt::register()?;
-    let program = nodes::find(options.sunstar.as_deref())?;
-    let directory = directory_in(&options.dir)?;
+    let program = options.paths.program()?;
+    let directory = directory_in(&options.paths.dir)?;
     let all = options.led_by_core.iter().map(|led| (ALL_BUSY, led * NODES, led * NODES));
     let some = options.groups.iter().map(|&groups| ("most rest", groups, options.busy.min(groups)));
     let mut subjects = Vec::new();
     for (number, (question, groups, busy)) in all.chain(some).enumerate() {
         eprintln!("{groups} groups, {busy} of them busy");
         let directory = directory.path().join(number.to_string());
-        subjects.push(begin(&program, &directory, (question, groups, busy), &interrupt)?);
+        subjects.push(begin(&program, &directory, question, groups, busy, &interrupt)?);
     }
     for round in 0..=options.rounds.get() {
         eprintln!("round {round} of {}", options.rounds);
@@ -110,7 +106,9 @@ pub(crate) fn run(options: &Options) -> Result<(), BenchError> {
 fn begin(
     program: &Path,
     directory: &Path,
-    (question, groups, busy): (&'static str, usize, usize),
+    question: &'static str,
+    groups: usize,
+    busy: usize,
     interrupt: &Interrupt,
 ) -> Result<Subject, BenchError> {
     std::fs::create_dir(directory).map_err(BenchError::io("making a directory"))?;

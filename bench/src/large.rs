@@ -4,7 +4,7 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -25,12 +25,8 @@ pub(crate) struct Options {
     /// How often each is written and read.
     #[arg(long, default_value = "3")]
     rounds: NonZeroUsize,
-    /// The data directories go under it.
-    #[arg(long, default_value = "target")]
-    dir: PathBuf,
-    /// The sunstar program; without it, built by cargo, or the one beside this program.
-    #[arg(long)]
-    sunstar: Option<PathBuf>,
+    #[command(flatten)]
+    paths: nodes::Paths,
 }
 
 /// A neighbour begins a command so often. One that is late counts from when it was due.
@@ -51,11 +47,11 @@ const P99_MAX_MS: f64 = 50.0;
 /// If a command failed, or a value came back changed.
 pub(crate) fn run(options: &Options) -> Result<(), BenchError> {
     let interrupt = Interrupt::register()?;
-    let program = nodes::find(options.sunstar.as_deref())?;
+    let program = options.paths.program()?;
     for &size in &options.sizes {
         eprintln!("{size} MiB");
-        let directory = directory_in(&options.dir)?;
-        let line = measure(&program, directory.path(), (size, options.rounds.get()), &interrupt);
+        let directory = directory_in(&options.paths.dir)?;
+        let line = measure(&program, directory.path(), size, options.rounds.get(), &interrupt);
         println!("{}", interrupt.explain(line)?);
     }
     Ok(())
@@ -64,7 +60,8 @@ pub(crate) fn run(options: &Options) -> Result<(), BenchError> {
 fn measure(
     program: &Path,
     directory: &Path,
-    (size, rounds): (usize, usize),
+    size: usize,
+    rounds: usize,
     interrupt: &Interrupt,
 ) -> Result<Value, BenchError> {
     let shape = Shape {

@@ -8,7 +8,7 @@ mod site;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
@@ -49,12 +49,8 @@ pub(crate) struct Options {
     /// Keys, of 16 bytes.
     #[arg(long, default_value_t = 10_000)]
     keys: u64,
-    /// The data directories go under it.
-    #[arg(long, default_value = "target")]
-    dir: PathBuf,
-    /// The sunstar program; without it, built by cargo, or the one beside this program.
-    #[arg(long)]
-    sunstar: Option<PathBuf>,
+    #[command(flatten)]
+    paths: nodes::Paths,
 }
 
 /// Before each measurement: connections are made, and the nearest leader is found.
@@ -88,9 +84,9 @@ struct Subject {
 /// If a write failed.
 pub(crate) fn run(options: &Options) -> Result<(), BenchError> {
     let interrupt = Interrupt::register()?;
-    let program = nodes::find(options.sunstar.as_deref())?;
+    let program = options.paths.program()?;
     for &skew_ms in &options.skew_ms {
-        let directory = directory_in(&options.dir)?;
+        let directory = directory_in(&options.paths.dir)?;
         let shape =
             Shape { distance: ms(options.distance_ms)?, skew: ms(skew_ms)?, ..Shape::default() };
         let mut subjects = Vec::new();
@@ -98,7 +94,7 @@ pub(crate) fn run(options: &Options) -> Result<(), BenchError> {
             eprintln!("clocks {skew_ms} ms apart, {leaders} leaders");
             let directory = directory.path().join(leaders.to_string());
             std::fs::create_dir(&directory).map_err(BenchError::io("making a directory"))?;
-            subjects.push(begin(&program, &directory, (leaders, shape), &interrupt)?);
+            subjects.push(begin(&program, &directory, leaders, shape, &interrupt)?);
         }
         for round in 1..=options.rounds.get() {
             eprintln!("round {round} of {}", options.rounds);
@@ -121,7 +117,8 @@ fn ms(ms: f64) -> Result<Duration, BenchError> {
 fn begin(
     program: &Path,
     directory: &Path,
-    (leaders, shape): (usize, Shape),
+    leaders: usize,
+    shape: Shape,
     interrupt: &Interrupt,
 ) -> Result<Subject, BenchError> {
     let cluster = Nodes::start_shaped(program, directory, shape, interrupt)?;

@@ -6,7 +6,6 @@
 //! exactly once, in its order.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
@@ -42,12 +41,8 @@ pub(crate) struct Options {
     /// Seconds of load before anything changes, and after each change.
     #[arg(long, default_value_t = 10.0)]
     seconds: f64,
-    /// The data directories go under it.
-    #[arg(long, default_value = "target")]
-    dir: PathBuf,
-    /// The sunstar program; without it, built by cargo, or the one beside this program.
-    #[arg(long)]
-    sunstar: Option<PathBuf>,
+    #[command(flatten)]
+    paths: nodes::Paths,
 }
 
 /// Bytes of one of the values that fill a slot.
@@ -107,8 +102,8 @@ pub(crate) fn run(options: &Options) -> Result<(), BenchError> {
     disable_transparent_huge_pages(true)
         .map_err(std::io::Error::from)
         .map_err(BenchError::io("doing without transparent huge pages"))?;
-    let program = nodes::find(options.sunstar.as_deref())?;
-    let directory = directory_in(&options.dir)?;
+    let program = options.paths.program()?;
+    let directory = directory_in(&options.paths.dir)?;
     let mut cluster = Nodes::start(&program, directory.path(), &interrupt)?;
     let end = Arc::new(AtomicBool::new(false));
     let machine = standstill::watch(end.clone()).map_err(BenchError::io(

@@ -506,6 +506,23 @@ pub(crate) fn find(named: Option<&Path>) -> Result<PathBuf, BenchError> {
     Ok(path)
 }
 
+/// The flags that locate the server program and its data directories.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Paths {
+    /// The data directories go under it.
+    #[arg(long, default_value = "target")]
+    pub(crate) dir: PathBuf,
+    /// The sunstar program; without it, built by cargo, or the one beside this program.
+    #[arg(long)]
+    sunstar: Option<PathBuf>,
+}
+
+impl Paths {
+    pub(crate) fn program(&self) -> Result<PathBuf, BenchError> {
+        find(self.sunstar.as_deref())
+    }
+}
+
 /// The server's version, with its commit if the build recorded one.
 ///
 /// # Errors

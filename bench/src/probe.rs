@@ -35,12 +35,7 @@ struct Probe {
 impl Probe {
     fn create(directory: &Path) -> Result<Self, BenchError> {
         let path = directory.join("probe");
-        let mut options = File::options();
-        options.create(true).truncate(true).read(true).write(true);
-        // As the server's log; what `rustix` calls DSYNC is O_SYNC.
-        options.custom_flags(libc::O_DIRECT | libc::O_DSYNC);
-        let what = || format!("{}: O_DIRECT refused? choose another --dir", path.display());
-        let file = options.open(&path).map_err(|error| BenchError::io(what())(error))?;
+        let file = open_direct(&path)?;
         let probe = Self { path, file, memory: vec![0xA5; BLOCK * (BLOCKS + 1)], writes: 0 };
         probe.write_at(BLOCKS, 0)?;
         Ok(probe)
@@ -81,6 +76,16 @@ pub(crate) fn durable_write_us(directory: &Path) -> Result<f64, BenchError> {
         samples.push(probe.write()?);
     }
     Ok(median(samples.iter().map(|time| time.as_secs_f64() * 1e6)))
+}
+
+/// Creates an empty file whose writes are direct and durable.
+pub(crate) fn open_direct(path: &Path) -> Result<File, BenchError> {
+    let mut options = File::options();
+    options.create(true).truncate(true).read(true).write(true);
+    // As the server's log; what `rustix` calls DSYNC is O_SYNC.
+    options.custom_flags(libc::O_DIRECT | libc::O_DSYNC);
+    let what = format!("{}: O_DIRECT refused? choose another --dir", path.display());
+    options.open(path).map_err(BenchError::io(what))
 }
 
 /// Writes to the disk that `directory` is on now and then, beside what is measured, until `end` is set.

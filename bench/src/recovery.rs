@@ -31,12 +31,8 @@ pub(crate) struct Options {
     /// Measurements.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// The data directory goes under it.
-    #[arg(long, default_value = "target")]
-    dir: PathBuf,
-    /// The sunstar program; without it, built by cargo, or the one beside this program.
-    #[arg(long)]
-    sunstar: Option<PathBuf>,
+    #[command(flatten)]
+    paths: nodes::Paths,
 }
 
 /// What the node is to reach of the disk's rate, unless it is its CPU that is busy.
@@ -64,8 +60,8 @@ struct Recovered {
 /// If the node does not start. That it is too slow is printed, no error.
 pub(crate) fn run(options: &Options) -> Result<(), BenchError> {
     let interrupt = Interrupt::register()?;
-    let program = nodes::find(options.sunstar.as_deref())?;
-    let directory = directory_in(&options.dir)?;
+    let program = options.paths.program()?;
+    let directory = directory_in(&options.paths.dir)?;
     let shape = Shape { nodes: 1, memory: Some(options.data * 4), ..Shape::default() };
     let mut node = Nodes::start_shaped(&program, directory.path(), shape, &interrupt)?;
     let data = directory.path().join("n1").join("core-0");

@@ -5,7 +5,6 @@
 //! each node makes a snapshot of a group. Each second of the load counts as one with or without; both
 //! kinds come in turns within one run.
 
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -40,12 +39,8 @@ pub(crate) struct Options {
     /// Writes a second beside them, of `--data-value-size` bytes.
     #[arg(long, default_value_t = 3_000)]
     bulk_rate: u64,
-    /// The data directories go under it.
-    #[arg(long, default_value = "target")]
-    dir: PathBuf,
-    /// The sunstar program; without it, built by cargo, or the one beside this program.
-    #[arg(long)]
-    sunstar: Option<PathBuf>,
+    #[command(flatten)]
+    paths: nodes::Paths,
 }
 
 /// What p99 may be at most while a snapshot is made, over what it is without.
@@ -80,8 +75,8 @@ struct Kind {
 /// If an operation failed, or no second was of one of the kinds. That p99 is too high is printed.
 pub(crate) fn run(options: &Options) -> Result<(), BenchError> {
     let interrupt = Interrupt::register()?;
-    let program = nodes::find(options.sunstar.as_deref())?;
-    let directory = directory_in(&options.dir)?;
+    let program = options.paths.program()?;
+    let directory = directory_in(&options.paths.dir)?;
     let shape = Shape { memory: Some(options.data * 4), ..Shape::default() };
     let cluster = Nodes::start_shaped(&program, directory.path(), shape, &interrupt)?;
     interrupt.explain(fill(options, &cluster))?;

@@ -5,7 +5,7 @@
 //! that stands still for more than a second counts a stall. Afterwards it measures what idle nodes
 //! cost.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
@@ -37,12 +37,8 @@ pub(crate) struct Options {
     /// Keys, of 16 bytes.
     #[arg(long, default_value_t = 100_000)]
     keys: u64,
-    /// The data directories go under it.
-    #[arg(long, default_value = "target")]
-    dir: PathBuf,
-    /// The sunstar program; without it, built by cargo, or the one beside this program.
-    #[arg(long)]
-    sunstar: Option<PathBuf>,
+    #[command(flatten)]
+    paths: nodes::Paths,
     /// Seed of the keys' order.
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -54,8 +50,8 @@ pub(crate) struct Options {
 /// If an operation failed or a core stalled; then the line was printed all the same.
 pub(crate) fn run(options: &Options) -> Result<(), BenchError> {
     let interrupt = Interrupt::register()?;
-    let program = nodes::find(options.sunstar.as_deref())?;
-    let directory = directory_in(&options.dir)?;
+    let program = options.paths.program()?;
+    let directory = directory_in(&options.paths.dir)?;
     let cluster = Nodes::start(&program, directory.path(), &interrupt)?;
     let loads = load(options, &cluster, directory.path(), &interrupt);
     let (writes, reads) = interrupt.explain(loads)?;

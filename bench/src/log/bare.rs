@@ -2,11 +2,12 @@
 //! disk gives to whoever does nothing else.
 
 use std::fs::File;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use super::{Appender, Work};
 use crate::error::BenchError;
+use crate::probe::open_direct;
 
 /// The loop's file.
 pub(super) struct Bare {
@@ -24,12 +25,7 @@ impl Bare {
     /// # Errors
     /// If the file system refuses, such as one without `O_DIRECT`.
     pub(super) fn open(path: &Path, length: u64) -> Result<Self, BenchError> {
-        let mut options = File::options();
-        options.create(true).truncate(true).read(true).write(true);
-        // As the server's log; what `rustix` calls DSYNC is O_SYNC.
-        options.custom_flags(libc::O_DIRECT | libc::O_DSYNC);
-        let what = format!("{}: O_DIRECT refused? choose another --dir", path.display());
-        let file = options.open(path).map_err(BenchError::io(what))?;
+        let file = open_direct(path)?;
         let memory = vec![0; WRITE_MAX + BLOCK];
         let aligned = memory.as_ptr().align_offset(BLOCK);
         let bare = Self { file, length, offset: 0, memory, aligned };

@@ -70,9 +70,12 @@ fn pinned_version() -> String {
 const PROGRAM: &str = "bullmq.js";
 const PACKAGE: &str = include_str!("../../../tests/system/clients/frameworks/package.json");
 const FILES: [(&str, &str); 3] = [
-    (PROGRAM, include_str!("../../bullmq.js")),
+    (PROGRAM, include_str!("../../scripts/bullmq.js")),
     ("package.json", PACKAGE),
-    ("package-lock.json", include_str!("../../../tests/system/clients/frameworks/package-lock.json")),
+    (
+        "package-lock.json",
+        include_str!("../../../tests/system/clients/frameworks/package-lock.json"),
+    ),
 ];
 
 #[cfg(test)]
