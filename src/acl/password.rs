@@ -25,16 +25,13 @@ impl Digest {
 
     /// Reads 64 lower-case hexadecimal digits.
     pub(crate) fn from_hex(text: &[u8]) -> Option<Self> {
-        let value = |digit| (0..16).zip(HEX_DIGITS).find(|(_, own)| **own == digit).map(|it| it.0);
-        let (pairs, []) = text.as_chunks::<2>() else { return None };
-        let bytes = pairs.iter().map(|&[high, low]| Some(value(high)? << 4 | value(low)?));
-        bytes.collect::<Option<Vec<u8>>>()?.try_into().ok().map(Self)
+        let mut bytes = [0; 32];
+        base16ct::lower::decode(text, &mut bytes).ok()?.try_into().ok().map(Self)
     }
 
     /// As 64 lower-case hexadecimal digits.
     pub fn to_hex(self) -> Vec<u8> {
-        let halves = self.0.into_iter().flat_map(|byte| [byte >> 4, byte & 15]);
-        halves.map(|half| HEX_DIGITS[usize::from(half)]).collect()
+        base16ct::lower::encode(&self.0, &mut [0; 64]).expect("two digits for each byte").to_vec()
     }
 }
 
@@ -82,5 +79,3 @@ impl Passwords {
         all.into_iter().map(|(digest, _)| Digest(digest)).collect()
     }
 }
-
-const HEX_DIGITS: &[u8; 16] = b"0123456789abcdef";

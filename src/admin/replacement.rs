@@ -154,7 +154,7 @@ pub(super) async fn advance(
                     members.incarnations.entry(node).or_insert(incarnation);
                 }
             }
-            groups.extend(advance_in(group, (node, incarnation), members, inbox).await?);
+            groups.extend(advance_in(group, node, incarnation, members, inbox).await?);
         }
     }
     if is_first && !is_named {
@@ -218,7 +218,8 @@ fn nobody_is_refused(node: NodeId) -> GroupRefusal {
 /// Advances the replacement in one group. Returns nothing if the node does not belong to that group.
 async fn advance_in(
     group: GroupId,
-    (node, incarnation): (NodeId, Incarnation),
+    node: NodeId,
+    incarnation: Incarnation,
     members: Result<GroupMembers, GroupRefusal>,
     inbox: &Inbox,
 ) -> Result<Option<GroupReplacement>, GroupRefusal> {
@@ -231,7 +232,7 @@ async fn advance_in(
     };
     match members {
         Ok(members) => {
-            let step = step_of(&members, (node, incarnation));
+            let step = step_of(&members, node, incarnation);
             Ok(Some(GroupReplacement { group, step, trouble: None }))
         }
         Err(refusal) if refusal.reason == GroupReason::NodeUp => Err(refusal),
@@ -243,7 +244,7 @@ pub(super) fn belongs(members: &GroupMembers, node: NodeId) -> bool {
     [&members.voters, &members.outgoing, &members.learners].iter().any(|list| list.contains(&node))
 }
 
-fn step_of(members: &GroupMembers, (node, incarnation): (NodeId, Incarnation)) -> ReplacementStep {
+fn step_of(members: &GroupMembers, node: NodeId, incarnation: Incarnation) -> ReplacementStep {
     let settled = members.committed && members.outgoing.is_empty();
     let named = members.incarnations.get(&node) == Some(&incarnation);
     if !named {

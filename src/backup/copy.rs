@@ -118,7 +118,7 @@ impl Backup {
             for (source, response) in sources.into_iter().zip(responses) {
                 let task = tasks.get_mut(&source).expect("each turn has its task");
                 let (response, before) = (response?, task.slots.len());
-                let bytes = self.accept(host, (source, task), &response.value)?;
+                let bytes = self.accept(host, source, task, &response.value)?;
                 is_hurried |= response.is_hurried;
                 *paced.entry(source.node).or_default() += bytes;
                 slots_left -= before - task.slots.len();
@@ -155,7 +155,8 @@ impl Backup {
     fn accept(
         &mut self,
         host: &mut dyn Host,
-        (source, task): (Replica, &mut Task),
+        source: Replica,
+        task: &mut Task,
         response: &[u8],
     ) -> Result<usize, BackupError> {
         let fetched = Fetched::parse(response).map_err(|error| source.failed(error))?;

@@ -1,16 +1,18 @@
 //! What the subcommands share in reading a command line and in printing.
 
+pub mod access;
+pub mod byte_size;
 pub mod failure;
 pub mod nearest;
+pub mod ports;
 pub mod seconds;
 pub mod table;
 
 use clap::builder::{StringValueParser, TypedValueParser};
 use clap::{Arg, ArgMatches};
 
-pub use sunstar_load_engine::byte_size;
-use sunstar_load_engine::command_line::duration;
-pub use sunstar_load_engine::ports::with_host;
+pub use ports::with_host;
+use seconds::duration;
 
 /// Reads the address of a node to call.
 pub fn address() -> impl TypedValueParser<Value = String> {
@@ -33,6 +35,11 @@ pub fn span(name: &'static str) -> Arg {
 /// A text that says what was expected.
 pub fn whole_seconds(text: &str) -> Result<u64, String> {
     duration(text).map(|span| span.as_secs() + u64::from(span.subsec_nanos() > 0))
+}
+
+/// Decodes pairs of hexadecimal digits in either case.
+pub fn hex_bytes(text: &[u8]) -> Option<Vec<u8>> {
+    base16ct::mixed::decode_vec(text).ok()
 }
 
 /// `--output`, which [`is_json`] reads.

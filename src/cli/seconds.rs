@@ -63,6 +63,28 @@ pub fn format(seconds: u32) -> String {
     }
 }
 
+/// As good as for ever. Longer spans would overflow when they are added up, or counted in microseconds.
+const DURATION_MAX: Duration = Duration::from_hours(100 * 365 * 24);
+
+/// Reads `10s`, `500ms`, `2m`, or a bare number of seconds, and cuts it to a century.
+///
+/// # Errors
+/// A text that says what was expected.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
+    let (number, unit) = text.split_at(digits);
+    let scale = match unit {
+        "ms" => 1e-3,
+        "" | "s" => 1.0,
+        "m" => 60.0,
+        "h" => 3600.0,
+        _ => return Err(format!("`{unit}` is not a unit of time: write 500ms, 10s, 2m or 1h")),
+    };
+    let number: f64 =
+        number.parse().map_err(|_| format!("`{text}` is not a duration: write 10s or 500ms"))?;
+    Ok(Duration::from_secs_f64((number * scale).min(DURATION_MAX.as_secs_f64())))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -81,5 +103,17 @@ mod tests {
                 .all(|it| parse(it).is_err())
         );
         assert!([0, 90, 86_400, u32::MAX].iter().all(|&it| parse(&format(it)) == Ok(it)));
+    }
+
+    #[test]
+    fn spans_of_time_are_read() {
+        assert_eq!(duration("10s"), Ok(Duration::from_secs(10)));
+        assert_eq!(duration("1.5"), Ok(Duration::from_millis(1_500)));
+        assert_eq!(duration("250ms"), Ok(Duration::from_millis(250)));
+        assert_eq!(duration("2m"), Ok(Duration::from_mins(2)));
+        assert_eq!(duration("9999999999999999999"), Ok(DURATION_MAX));
+        for bad in ["", "s", "10x", "-1s", "1..5s"] {
+            assert!(duration(bad).is_err(), "{bad}");
+        }
     }
 }

@@ -349,11 +349,7 @@ fn bytes(field: &str, text: &str) -> Result<Vec<u8>, String> {
         rest = after;
         if byte == b'%' {
             let (digits, after) = rest.split_at_checked(2).ok_or_else(refuse)?;
-            let digits = std::str::from_utf8(digits).map_err(|_| refuse())?;
-            if digits.starts_with('+') {
-                return Err(refuse());
-            }
-            bytes.push(u8::from_str_radix(digits, 16).map_err(|_| refuse())?);
+            bytes.extend(base16ct::mixed::decode(digits, &mut [0]).map_err(|_| refuse())?);
             rest = after;
         } else if (b' '..=b'~').contains(&byte) {
             bytes.push(byte);

@@ -58,7 +58,7 @@ fn replay_key(records: &[&Record], finding: &mut Finding) {
     let mut last: Option<&Answered<'_>> = None;
     for (this, until) in answered.iter().zip(earliest_end) {
         let is_next = last.is_some_and(|last| last.rank.touches(this.rank));
-        match worlds.step((&open, growth), (!is_next).then_some(until), this.record, this.answer) {
+        match worlds.step(&open, growth, (!is_next).then_some(until), this.record, this.answer) {
             Step::Agrees => finding.checked += 1,
             Step::Undecided => finding.unchecked += 1,
             Step::Contradicts => {

@@ -54,7 +54,8 @@ impl Worlds {
     /// `None`: no other command comes between this one and the last.
     pub(super) fn step(
         &mut self,
-        (open, growth): (&OpenWrites<'_>, Growth<'_>),
+        open: &OpenWrites<'_>,
+        growth: Growth<'_>,
         until: Option<Time>,
         record: &Record,
         answer: &Answer,
@@ -67,11 +68,11 @@ impl Worlds {
         };
         let next = match until.filter(|_| !open.is_empty()) {
             None => Some(agreeing(worlds, record, answer)),
-            Some(until) => explored(worlds, (open, growth), until, record, answer),
+            Some(until) => explored(worlds, open, growth, until, record, answer),
         };
         let Some(next) = next else {
             *self = Self::Lost;
-            return self.step((open, growth), until, record, answer);
+            return self.step(open, growth, until, record, answer);
         };
         if next.is_empty() {
             return Step::Contradicts;
@@ -125,7 +126,8 @@ impl World {
 /// The worlds that agree with the answer, after open writes or without; `None` if there are too many.
 fn explored(
     worlds: &[World],
-    (open, growth): (&OpenWrites<'_>, Growth<'_>),
+    open: &OpenWrites<'_>,
+    growth: Growth<'_>,
     until: Time,
     record: &Record,
     answer: &Answer,

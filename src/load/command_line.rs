@@ -12,12 +12,14 @@ use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 use serde::Serialize;
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::slot_runs;
+use sunstar_cli::access::AccessFlags;
+use sunstar_cli::seconds::duration;
+use sunstar_cli::{byte_size, ports};
 use sunstar_client::{Access, Options};
 
-use super::access::AccessFlags;
 use super::data_types::{DataType, TypedLoad};
 use super::sweep::{HEAD, Point, sweep};
-use super::{Distribution, LoadOptions, Progress, Protocol, Workload, byte_size, chart, ports};
+use super::{Distribution, LoadOptions, Progress, Protocol, Workload, chart};
 
 /// One value of a flag, not several.
 type SlotRuns = Vec<slot_runs::Run>;
@@ -268,7 +270,7 @@ fn measure(arguments: &Arguments) -> Result<bool, String> {
     let (_, data_type) = arguments.workload().parts();
     let typed = data_type.map(|data_type| TypedLoad { data_type, elements: arguments.elements });
     if let Some(rates) = &arguments.sweep {
-        return measure_sweep(arguments, (&options, typed), rates);
+        return measure_sweep(arguments, &options, typed, rates);
     }
     let mut tell = |progress| {
         eprintln!("{progress}");
@@ -284,7 +286,8 @@ fn measure(arguments: &Arguments) -> Result<bool, String> {
 
 fn measure_sweep(
     arguments: &Arguments,
-    (options, typed): (&LoadOptions, Option<TypedLoad>),
+    options: &LoadOptions,
+    typed: Option<TypedLoad>,
     rates: &[u64],
 ) -> Result<bool, String> {
     if rates.is_empty() {
@@ -382,43 +385,9 @@ pub fn value_size(text: &str) -> Result<usize, String> {
     })
 }
 
-/// As good as for ever. Longer spans would overflow when they are added up, or counted in microseconds.
-const DURATION_MAX: Duration = Duration::from_hours(100 * 365 * 24);
-
-/// Reads `10s`, `500ms`, `2m`, or a bare number of seconds, and cuts it to a century.
-///
-/// # Errors
-/// A text that says what was expected.
-pub fn duration(text: &str) -> Result<Duration, String> {
-    let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let scale = match unit {
-        "ms" => 1e-3,
-        "" | "s" => 1.0,
-        "m" => 60.0,
-        "h" => 3600.0,
-        _ => return Err(format!("`{unit}` is not a unit of time: write 500ms, 10s, 2m or 1h")),
-    };
-    let number: f64 =
-        number.parse().map_err(|_| format!("`{text}` is not a duration: write 10s or 500ms"))?;
-    Ok(Duration::from_secs_f64((number * scale).min(DURATION_MAX.as_secs_f64())))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn spans_of_time_are_read() {
-        assert_eq!(duration("10s"), Ok(Duration::from_secs(10)));
-        assert_eq!(duration("1.5"), Ok(Duration::from_millis(1_500)));
-        assert_eq!(duration("250ms"), Ok(Duration::from_millis(250)));
-        assert_eq!(duration("2m"), Ok(Duration::from_mins(2)));
-        assert_eq!(duration("9999999999999999999"), Ok(DURATION_MAX));
-        for bad in ["", "s", "10x", "-1s", "1..5s"] {
-            assert!(duration(bad).is_err(), "{bad}");
-        }
-    }
 
     fn read(line: &str) -> Arguments {
         let line = format!("bench --target 7,a:8 {line}");

@@ -59,7 +59,8 @@ impl TypedLoad {
     /// Appends a command as a call. `is_native`: for a group, which knows scripts by another name than a gateway does.
     pub(super) fn write_call(
         self,
-        (access, is_native): (Access, bool),
+        access: Access,
+        is_native: bool,
         Operands { key, value, element, score }: &Operands<'_>,
         call: &mut Vec<u8>,
     ) {

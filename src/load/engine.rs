@@ -2,6 +2,7 @@
 
 use hdrhistogram::Histogram;
 use sunstar_base::{Micros, Time};
+use sunstar_cli::ports::{DOUBT_AFTER, describe_wrong};
 use sunstar_client::blocking::{Clock, Sockets};
 use sunstar_client::{Completion, Outcome};
 
@@ -9,7 +10,6 @@ use super::client::{Client, Ended};
 use super::data_types::TypedLoad;
 use super::mix::{Choice, Kind, Mix};
 use super::options::{LoadError, LoadOptions, Protocol};
-use super::ports::{DOUBT_AFTER, describe_wrong};
 use super::recorder::Recorder;
 use super::report::{Progress, Report};
 use super::{nap, process_cpu, seconds};
@@ -128,7 +128,7 @@ impl<'a, C: Client> Engine<'a, C> {
                 return Err(unreachable(client.operation_timeout, complaint));
             }
             if doubt_at.take_if(|at| now >= *at).is_some() {
-                let wrong = describe_wrong(targets, *protocol, access);
+                let wrong = describe_wrong(targets, *protocol != Protocol::Native, access);
                 let no_cluster = complaint.filter(|it| it.contains("cluster support disabled"));
                 if let Some(cause) = wrong.as_deref().or(no_cluster) {
                     return Err(unreachable(DOUBT_AFTER, Some(cause)));

@@ -13,8 +13,6 @@
 //!
 //! What started within the measured time is counted to its end: nothing is cut off.
 
-pub mod access;
-pub mod byte_size;
 mod chart;
 mod client;
 pub mod command_line;
@@ -24,7 +22,6 @@ mod keys;
 mod mix;
 mod options;
 pub mod parsers;
-pub mod ports;
 mod recorder;
 mod report;
 mod resp;
@@ -95,9 +92,7 @@ fn load<C: Client>(
 /// CPU time that this process has used, user and system.
 fn process_cpu() -> Micros {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
-    let seconds = u64::try_from(time.tv_sec).expect("CPU time is not negative");
-    let nanos = u64::try_from(time.tv_nsec).expect("CPU time is not negative");
-    Micros(seconds * 1_000_000 + nanos / 1_000)
+    std::time::Duration::try_from(time).expect("CPU time is not negative").into()
 }
 
 /// Seconds, for people and ratios.

@@ -129,7 +129,7 @@ impl Mix {
             };
             let operands = Operands { key, value, element: choice.element, score: choice.window };
             self.call.clear();
-            typed.write_call((access, self.is_native), &operands, &mut self.call);
+            typed.write_call(access, self.is_native, &operands, &mut self.call);
             return submit(Command::Call { key, call: &self.call, reads: access == Access::Read });
         }
         submit(match choice.kind {

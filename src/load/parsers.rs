@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use sunstar_base::Slot;
 
-use super::command_line;
 use super::resp::slots::{read_moved, read_runs};
 
 /// The server that replies.
@@ -12,7 +11,7 @@ const ASKED: &str = "asked:1";
 
 /// A duration such as `500ms`.
 pub fn duration(text: &str) -> Option<Duration> {
-    command_line::duration(text).ok()
+    sunstar_cli::seconds::duration(text).ok()
 }
 
 /// The first and last slot of each run in a reply to `CLUSTER SLOTS`.

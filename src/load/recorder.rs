@@ -82,7 +82,5 @@ fn place(ticket: u64) -> usize {
 /// The clock that all processes of this machine share.
 fn monotonic() -> Micros {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
-    let seconds = u64::try_from(time.tv_sec).expect("time since the start of the machine");
-    let nanos = u64::try_from(time.tv_nsec).expect("time since the start of the machine");
-    Micros(seconds * 1_000_000 + nanos / 1_000)
+    std::time::Duration::try_from(time).expect("time since the start of the machine").into()
 }

@@ -11,9 +11,9 @@ use sunstar_history::{History, check};
 use super::sweep::sweep;
 use super::{LoadError, LoadOptions, Protocol, Report, Workload, run};
 
-fn options(served: &Served) -> LoadOptions {
+fn options(targets: &[String]) -> LoadOptions {
     LoadOptions {
-        targets: served.addresses.clone(),
+        targets: targets.to_vec(),
         connections: 3,
         in_flight: 50,
         duration: Micros::from_millis(100),
@@ -25,7 +25,7 @@ fn options(served: &Served) -> LoadOptions {
 #[test]
 fn a_closed_loop_counts_what_it_did() {
     let served = Served::start(1, Faults::default());
-    let options = LoadOptions { workload: Workload::Mixed, ..options(&served) };
+    let options = LoadOptions { workload: Workload::Mixed, ..options(&served.addresses) };
     let report = run(&options, &mut |_| {}).expect("it serves");
     assert!(report.is_clean(), "{report}");
     assert_eq!((report.r#loop, report.nodes), ("closed", 3));
@@ -40,7 +40,7 @@ fn a_closed_loop_counts_what_it_did() {
 #[test]
 fn an_open_loop_begins_what_its_rate_says() {
     let served = Served::start(2, Faults::default());
-    let options = LoadOptions { rate: Some(2_000), ..options(&served) };
+    let options = LoadOptions { rate: Some(2_000), ..options(&served.addresses) };
     let report = run(&options, &mut |_| {}).expect("it serves");
     assert!(report.is_clean(), "{report}");
     assert_eq!((report.r#loop, report.ops), ("open", 200));
@@ -54,7 +54,7 @@ fn appended_values_stay_bounded() {
         value_size: 200,
         keys: 3,
         in_flight: 6,
-        ..options(&served)
+        ..options(&served.addresses)
     };
     let report = run(&options, &mut |_| {}).expect("it serves");
     assert!(report.is_clean(), "{report}");
@@ -85,7 +85,7 @@ fn a_history_holds_every_command_and_is_right() {
         workload: Workload::Mixed,
         history: Some(path.clone()),
         keys: 50,
-        ..options(&served)
+        ..options(&served.addresses)
     };
     let report = run(&options, &mut |_| {}).expect("it serves");
     let file = std::fs::File::open(&path).expect("written");
@@ -102,15 +102,7 @@ fn a_history_holds_every_command_and_is_right() {
 
 /// A load of servers that speak as Redis does.
 fn of_redis(served: &redis::Served, protocol: Protocol) -> LoadOptions {
-    LoadOptions {
-        targets: served.addresses.clone(),
-        protocol,
-        connections: 3,
-        in_flight: 50,
-        duration: Micros::from_millis(100),
-        keys: 500,
-        ..LoadOptions::default()
-    }
+    LoadOptions { protocol, ..options(&served.addresses) }
 }
 
 #[test]
@@ -179,7 +171,7 @@ fn who_is_no_cluster_says_so() {
 #[test]
 fn a_sweep_rises_to_the_rate_of_a_closed_loop_and_ends_where_the_cluster_falls_behind() {
     let served = Served::start(1, Faults::default());
-    let options = options(&served);
+    let options = options(&served.addresses);
     let model = run(&options, &mut |_| {}).expect("it serves");
     let rates_with = |highest_open: f64| {
         let mut run = |options: &LoadOptions| {

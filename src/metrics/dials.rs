@@ -23,12 +23,7 @@ struct Unanswered {
 
 impl Dials {
     /// Notes a call to a node that has been up since `up_since`.
-    pub fn dialled(
-        &mut self,
-        now: Time,
-        connection: ConnectionId,
-        (node, up_since): (NodeId, Time),
-    ) {
+    pub fn dialled(&mut self, now: Time, connection: ConnectionId, node: NodeId, up_since: Time) {
         let known =
             self.0.entry(node).or_insert_with(|| Unanswered { since: now, calls: Vec::new() });
         known.calls.retain(|call| up_since <= call.1 && now < call.1 + LIFETIME);
@@ -76,7 +71,7 @@ mod tests {
             |dials: &Dials, now, up| dials.failing(at(now), |_| Some(at(up))) == [NodeId(4)];
         for second in 1..=3 {
             assert!(!fails(&dials, second, 0));
-            dials.dialled(at(second), ConnectionId(second), (NodeId(4), at(0)));
+            dials.dialled(at(second), ConnectionId(second), NodeId(4), at(0));
         }
         dials.answered(at(4), ConnectionId(9));
         assert!(fails(&dials, 4, 0));

@@ -216,10 +216,10 @@ impl<S: Copy + Ord> Peering<S> {
             },
             Role::Calling(Dial::Link(peer)) => self.link_answered(socket, peer, frame),
             Role::Calling(Dial::Detector(node)) => {
-                self.detector_answered(now, (socket, node), frame, store)
+                self.detector_answered(now, socket, node, frame, store)
             }
-            Role::DetectorIn(node) => self.ping((now, wall), (socket, node), frame, store),
-            Role::Answered(Dial::Detector(node)) => self.pong((now, wall), node, frame),
+            Role::DetectorIn(node) => self.ping(now, wall, socket, node, frame, store),
+            Role::Answered(Dial::Detector(node)) => self.pong(now, wall, node, frame),
             Role::Answered(Dial::Link(_)) | Role::LinkIn(_) => Err(Ending::Unexpected),
         };
         if let Err(ending) = taken {

@@ -37,18 +37,18 @@ pub(crate) fn link(
     graph: &mut Builder,
 ) {
     let writers = || chain.iter().map(|&(_, writer)| writer);
-    for ends in writers().zip(writers().skip(1).chain(beyond)) {
-        graph.add(ends, Dependency::WriteWrite, key);
+    for (earlier, later) in writers().zip(writers().skip(1).chain(beyond)) {
+        graph.add(earlier, later, Dependency::WriteWrite, key);
     }
     for access in accesses.of_key(key) {
         let (reader, Some(found)) = (access.transaction, access.found) else { continue };
         let seen = chain.partition_point(|&(before, _)| before < found);
         if let Some(&(_, writer)) = chain[..seen].last() {
-            graph.add((writer, reader), Dependency::WriteRead, key);
+            graph.add(writer, reader, Dependency::WriteRead, key);
         }
         let missed = chain.get(seen).map(|&(_, writer)| writer).or(beyond);
         if let Some(missed) = missed.filter(|&missed| missed != reader) {
-            graph.add((reader, missed), Dependency::ReadWrite, key);
+            graph.add(reader, missed, Dependency::ReadWrite, key);
         }
     }
 }

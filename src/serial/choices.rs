@@ -11,6 +11,7 @@
 use crate::schedule::{Obstacle, Role, Schedule};
 
 /// Scratch space that is kept between calls, so that one call costs only what it looks at.
+#[derive(Default)]
 pub(crate) struct Choices {
     /// Counts the calls. A mark that equals it was made in this call.
     round: u64,
@@ -31,13 +32,9 @@ impl Choices {
     pub(crate) fn new(schedule: &Schedule<'_>) -> Self {
         let history = schedule.accesses.history;
         Self {
-            round: 0,
             member_marks: vec![0; history.records.len()],
             key_marks: vec![[0; 2]; history.keys.len()],
-            members: Vec::new(),
-            deadline: 0,
-            obstructed: Vec::new(),
-            steps: 0,
+            ..Self::default()
         }
     }
 

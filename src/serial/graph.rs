@@ -73,7 +73,7 @@ impl Builder {
         self.nodes - 1
     }
 
-    pub(crate) fn add(&mut self, (from, to): (usize, usize), dependency: Dependency, key: usize) {
+    pub(crate) fn add(&mut self, from: usize, to: usize, dependency: Dependency, key: usize) {
         assert_ne!(from, to, "{dependency:?} on key {key}");
         let (from, to, key) = (narrow(from), narrow(to), narrow(key));
         self.edges.push(Edge { from, to, key, evidence: u32::MAX, dependency });
@@ -96,15 +96,15 @@ impl Builder {
             if count > 0 {
                 let next = self.junction();
                 if let Some(previous) = moment.replace(next) {
-                    self.add((previous, next), Dependency::Onward, 0);
+                    self.add(previous, next, Dependency::Onward, 0);
                 }
                 for &ended in &running[..count] {
-                    self.add((ended, next), Dependency::RealTime, 0);
+                    self.add(ended, next, Dependency::RealTime, 0);
                 }
                 running = &running[count..];
             }
             if let Some(moment) = moment {
-                self.add((moment, transaction), Dependency::Onward, 0);
+                self.add(moment, transaction, Dependency::Onward, 0);
             }
         }
     }

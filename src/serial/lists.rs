@@ -84,7 +84,7 @@ impl<'a> Lists<'a> {
                 chain.push((end, writer));
             } else {
                 let junction = *beyond.get_or_insert_with(|| graph.junction());
-                graph.add((junction, writer), Dependency::Onward, key);
+                graph.add(junction, writer, Dependency::Onward, key);
             }
         }
         chain::link(accesses, key, &chain, beyond, graph);

@@ -126,16 +126,16 @@ impl Versions<'_> {
             let end = *version.end.get_or_insert_with(|| {
                 let end = graph.junction();
                 if let Some(writer) = version.writer {
-                    graph.add((writer, end), Dependency::WriteWrite, key);
+                    graph.add(writer, end, Dependency::WriteWrite, key);
                 }
                 end
             });
-            graph.add((reader, end), Dependency::ReadWrite, key);
+            graph.add(reader, end, Dependency::ReadWrite, key);
             if let Some(writer) = version.writer {
-                graph.add((writer, reader), Dependency::WriteRead, key);
+                graph.add(writer, reader, Dependency::WriteRead, key);
             }
             if let Some(successor) = version.successor.filter(|&it| it != reader) {
-                graph.add((reader, successor), Dependency::ReadWrite, key);
+                graph.add(reader, successor, Dependency::ReadWrite, key);
             }
         }
     }
@@ -223,7 +223,7 @@ impl Versions<'_> {
             (None, Some(writer)) => (writer, Dependency::WriteWrite),
             (None, None) => return,
         };
-        self.graph.add((from, writer.expect("a written version")), dependency, version.key);
+        self.graph.add(from, writer.expect("a written version"), dependency, version.key);
         if let Some(evidence) = evidence {
             self.graph.justify(evidence);
         }

@@ -5,12 +5,13 @@ use std::sync::LazyLock;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Args, Command};
+use sunstar_cli::access::AccessFlags;
 
 use super::config::{self, sources, synonyms};
 use super::node::{check, recover_password, recover_quorum, start};
 use super::{backup, ctl, dev, generate, inspect, keys, migration};
 use crate::base::ClusterVersion;
-use crate::load::{self, access::AccessFlags};
+use crate::load;
 use crate::wire::frame::PROTOCOL_VERSION;
 
 /// The version, and the commit if whoever built it said which (`SUNSTAR_COMMIT`).

@@ -29,11 +29,12 @@ pub mod parsers;
 use std::process::ExitCode;
 
 use clap::FromArgMatches;
+use sunstar_cli::access::AccessFlags;
 use sunstar_cli::failure::Failure;
 use {sunstar_backup_driver as backup, sunstar_ctl as ctl, sunstar_migration as migration};
 
 pub use self::config::settings::{SETTINGS, Setting};
-use crate::load::{self, access::AccessFlags};
+use crate::load;
 
 /// Runs what the command line asks for.
 pub fn main() -> ExitCode {
@@ -56,9 +57,7 @@ pub fn main() -> ExitCode {
         }
     }
     let done = match (name, matches.subcommand()) {
-        ("start", _) => {
-            node::start::run(file, matches, (backup::export_for_sync, backup::ARCHIVER))
-        }
+        ("start", _) => node::start::run(file, matches, backup::export_for_sync, backup::ARCHIVER),
         ("dev", _) => dev::run(matches),
         ("put" | "append" | "get" | "delete", _) => Ok(keys::run(name, matches)),
         ("import", _) => migration::import(matches),

@@ -43,7 +43,8 @@ impl Ambushes {
     /// A gateway is about to send `bytes` to another node. Returns the jam that begins with them, if one does.
     pub(super) fn strike(
         &mut self,
-        (wire, bytes): (Wire, &[u8]),
+        wire: Wire,
+        bytes: &[u8],
         now: Time,
         network: &mut Network,
         random: &mut Rng,

@@ -159,7 +159,7 @@ impl Client {
         self.next_ticket += 1;
         let command = command(&key, &operation);
         self.core.submit(now, ticket, command).expect("within the limits of key and value");
-        self.note_begun(ticket, (key, operation), now);
+        self.note_begun(ticket, key, operation, now);
     }
 
     /// Begins one command in the guise of a call, if it has one.
@@ -175,7 +175,7 @@ impl Client {
         self.next_once += 1;
         let ticket = self.submit_call(&key, &call, reads, now);
         self.guises.insert(ticket, guise);
-        self.note_begun(ticket, (key, operation), now);
+        self.note_begun(ticket, key, operation, now);
     }
 
     /// Begins a call that stands in no history.
@@ -185,8 +185,14 @@ impl Client {
     }
 
     /// Begins the trial of this number: a key, a call, and whether it reads.
-    pub(super) fn begin_trial(&mut self, number: usize, trial: (&str, &[u8], bool), now: Time) {
-        let (key, call, reads) = trial;
+    pub(super) fn begin_trial(
+        &mut self,
+        number: usize,
+        key: &str,
+        call: &[u8],
+        reads: bool,
+        now: Time,
+    ) {
         let ticket = self.submit_call(key.as_bytes(), call, reads, now);
         self.asides.insert(ticket, Aside::Trial(number));
     }
@@ -219,7 +225,7 @@ impl Client {
             let (call, guise) = watching.call();
             let ticket = self.submit_call(&watching.key, &call, false, now);
             if let Some(guise) = guise {
-                self.note_begun(ticket, (watching.key, guise.operation.clone()), now);
+                self.note_begun(ticket, watching.key, guise.operation.clone(), now);
                 self.guises.insert(ticket, guise);
             } else {
                 self.asides.insert(ticket, Aside::Watching(watching));
@@ -240,7 +246,7 @@ impl Client {
         }
     }
 
-    fn note_begun(&mut self, ticket: u64, (key, operation): (Vec<u8>, Operation), now: Time) {
+    fn note_begun(&mut self, ticket: u64, key: Vec<u8>, operation: Operation, now: Time) {
         let client = self.number;
         self.begun.insert(ticket, Begun { client, key, operation, invoked: now });
     }

@@ -423,7 +423,7 @@ impl World {
         let random = self.swarm.random(Fault::AddNode);
         let clock = NodeClock::new(Time(0), Micros(random.u64(0..1_000_000_000)));
         let mut seed = random.fork();
-        let mut node = Node::new(id, (smp, ShardMap::clone(&self.out.map)), clock, &mut seed);
+        let mut node = Node::new(id, smp, ShardMap::clone(&self.out.map), clock, &mut seed);
         node.standing = Standing::Newcomer;
         self.nodes.insert(id, node);
         let NodeInfo { client_address, peer_address, .. } = node_info(id);

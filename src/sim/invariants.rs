@@ -50,7 +50,7 @@ impl Invariants {
         let Some(process) = &node.process else { return };
         let Some(core) = process.cores().nth(usize::from(core.0)) else { return };
         for replica in core.reactor.replicas() {
-            if self.observe_replica(out, (node.id, process.life), &replica) {
+            if self.observe_replica(out, node.id, process.life, &replica) {
                 let served = core.reactor.served_slots(replica.group);
                 let served = served.expect("a group of this core");
                 self.owners.observe(out.now, replica.group, replica.applied_index, served);
@@ -91,7 +91,8 @@ impl Invariants {
     fn observe_replica(
         &mut self,
         out: &mut Surroundings,
-        (id, life): (NodeId, Life),
+        id: NodeId,
+        life: Life,
         replica: &ReplicaView,
     ) -> bool {
         let ReplicaView { group, term, commit_index, applied_index, .. } = *replica;

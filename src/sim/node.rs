@@ -99,7 +99,8 @@ pub(super) enum Failure {
 impl Node {
     pub(super) fn new(
         id: NodeId,
-        (smp, first_map): (u16, ShardMap),
+        smp: u16,
+        first_map: ShardMap,
         clock: NodeClock,
         random: &mut fastrand::Rng,
     ) -> Self {
@@ -136,7 +137,7 @@ impl Node {
         let Start { superblock, map, cores, formatted, .. } = self.open_disk(shape)?;
         let (map, mut started) = (Rc::new(map), Vec::new());
         for (core, recovered) in (0..).map(CoreId).zip(cores) {
-            let config = self.config(core, now, (shape, &map), &superblock);
+            let config = self.config(core, now, shape, &map, &superblock);
             let peering =
                 Peering::new(now, peering_settings(self, &config), map.clone(), stored(&self.disk));
             let transport =
@@ -178,7 +179,7 @@ impl Node {
         shape: &Shape,
     ) -> Result<Vec<Offline>, Failure> {
         let Start { superblock, map, cores, .. } = self.open_disk(shape)?;
-        let config = |core| self.config(CoreId(core), self.time(out), (shape, &map), &superblock);
+        let config = |core| self.config(CoreId(core), self.time(out), shape, &map, &superblock);
         (0..).zip(cores).map(|(core, found)| Ok(Offline::recover(config(core), found)?)).collect()
     }
 
@@ -199,7 +200,8 @@ impl Node {
         &self,
         core: CoreId,
         now: Time,
-        (shape, map): (&Shape, &ShardMap),
+        shape: &Shape,
+        map: &ShardMap,
         superblock: &Superblock,
     ) -> ReactorConfig {
         let wall_offset = self.clock.wall_offset();
@@ -260,7 +262,7 @@ impl Node {
         let map = kept.as_ref().unwrap_or(&self.first_map);
         let now = self.time(out);
         (0..).map(CoreId).zip(cores).all(|(core, recovered)| {
-            let config = self.config(core, now, (shape, map), &superblock);
+            let config = self.config(core, now, shape, map, &superblock);
             let reactor = Reactor::new(now, config, recovered);
             reactor.is_ok_and(|reactor| is_certain(&reactor))
         })
@@ -404,7 +406,8 @@ impl Node {
     pub(super) fn letter(
         &mut self,
         out: &mut Surroundings,
-        (life, core): (Life, CoreId),
+        life: Life,
+        core: CoreId,
         letter: Letter,
     ) {
         if let Some(process) = self.alive(life) {

@@ -121,7 +121,7 @@ impl Process {
         while taken < input.len()
             && let Some(&mut Socket { role, .. }) = self.socket_of(core, wire)
         {
-            match self.take_bytes(core, reach, (wire, role), &input[taken..]) {
+            match self.take_bytes(core, reach, wire, role, &input[taken..]) {
                 Ok(0) => break,
                 Ok(count) => taken += count,
                 Err(ending) => {
@@ -149,7 +149,8 @@ impl Process {
         &mut self,
         core: CoreId,
         reach: &mut Reach<'_>,
-        (wire, role): (Wire, Role),
+        wire: Wire,
+        role: Role,
         bytes: &[u8],
     ) -> Result<usize, Ending> {
         let own = self.core(core);

@@ -106,7 +106,7 @@ impl Surroundings {
     /// A gateway is about to send these bytes to another node.
     pub(super) fn ambush(&mut self, wire: Wire, bytes: &[u8]) {
         let Self { now, network, random, .. } = self;
-        if let Some(jam) = self.ambushes.strike((wire, bytes), *now, network, random) {
+        if let Some(jam) = self.ambushes.strike(wire, bytes, *now, network, random) {
             self.trace.say(self.now, || format!("a transaction is ambushed: {jam:?}"));
         }
     }

@@ -117,8 +117,10 @@ impl World {
         let mut nodes = VecMap::new();
         for (info, &smp) in map.nodes.iter().zip(&shape.cores) {
             let clock = NodeClock::new(Time(0), Micros(random.u64(0..1_000_000_000)));
-            let first = (smp, ShardMap::clone(&map));
-            nodes.insert(info.id, Node::new(info.id, first, clock, &mut random));
+            nodes.insert(
+                info.id,
+                Node::new(info.id, smp, ShardMap::clone(&map), clock, &mut random),
+            );
             out.plan_in(Micros(random.u64(0..200_000)), Event::Start { node: info.id });
         }
         let (wires, connections, timers) = Default::default();
@@ -289,7 +291,7 @@ impl World {
             }
             Event::Letter(place, letter) => {
                 let node = self.nodes.get_mut(&place.node).expect("a node's place");
-                node.letter(&mut self.out, (place.life, place.core), *letter);
+                node.letter(&mut self.out, place.life, place.core, *letter);
             }
             Event::Tick { node, life } => {
                 self.nodes.get_mut(&node).expect("a node's tick").tick(&mut self.out, life);

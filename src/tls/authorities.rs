@@ -96,13 +96,13 @@ impl Authorities {
             let end = anchors.iter().position(|it| std::ptr::eq(it, found.anchor()));
             let end = ends[end.expect("one of the anchors")];
             let sent: Vec<_> = found.intermediate_certificates().map(webpki::Cert::der).collect();
-            let judged = self.judge((leaf, &sent, end), purpose, now);
+            let judged = self.judge(leaf, &sent, end, purpose, now);
             judged.map(|it| until.set(it)).map_err(|error| {
                 refusals.borrow_mut().push(error);
                 webpki::Error::UnknownIssuer
             })
         };
-        match leaf.find_path((intermediates, &anchors), purpose, now, &accept) {
+        match leaf.find_path(intermediates, &anchors, purpose, now, &accept) {
             Ok(()) => Ok(until.get()),
             Err(error) => Err(most_telling(refusals.take().into_iter().chain([error]))),
         }
@@ -120,7 +120,9 @@ impl Authorities {
     /// Judges the path from `leaf` over `sent` to `end`, which may be the leaf itself, with each lineage of `end`.
     pub(crate) fn judge(
         &self,
-        (leaf, sent, end): (&Leaf<'_>, &[CertificateDer<'_>], &Listed),
+        leaf: &Leaf<'_>,
+        sent: &[CertificateDer<'_>],
+        end: &Listed,
         purpose: Purpose,
         now: UnixTime,
     ) -> Result<UnixTime, Error> {

@@ -82,7 +82,8 @@ impl<'a> Leaf<'a> {
     /// Offers `accept` each path to one of `roots` that `webpki` finds good, until it takes one.
     pub(crate) fn find_path(
         &self,
-        (intermediates, roots): (&[CertificateDer<'_>], &[TrustAnchor<'_>]),
+        intermediates: &[CertificateDer<'_>],
+        roots: &[TrustAnchor<'_>],
         purpose: Purpose,
         now: UnixTime,
         accept: &dyn Fn(&VerifiedPath<'_>) -> Result<(), webpki::Error>,

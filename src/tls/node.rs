@@ -107,7 +107,7 @@ impl NodeTls {
         let mut review = Review::default();
         let purposes: &[_] =
             if is_lenient { &[Purpose::Server] } else { &[Purpose::Server, Purpose::Client] };
-        review.add(&files.ca, (&of_nodes, of_nodes.listed.len()), purposes);
+        review.add(&files.ca, &of_nodes, of_nodes.listed.len(), purposes);
         if form.is_for_servers_only && !audience.is_alone && !audience.is_lenient {
             let cause = "it is for servers only, so nodes whose own certificate is not will refuse it: \
                          if there are any, set tls.lenient_peers on all nodes";
@@ -190,7 +190,7 @@ fn trust_in_clients(
 ) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
     let own = listed(file)?;
     let all = Authorities::new([&own[..], &of_nodes.listed].concat());
-    review.add(file, (&all, own.len()), &[Purpose::Client]);
+    review.add(file, &all, own.len(), &[Purpose::Client]);
     Ok(Trust::new(all.into(), Party::Any))
 }
 

@@ -27,7 +27,8 @@ impl Review {
     pub(crate) fn add(
         &mut self,
         file: &Path,
-        (all, count): (&Authorities, usize),
+        all: &Authorities,
+        count: usize,
         purposes: &[Purpose],
     ) {
         let now = UnixTime::now();

@@ -96,7 +96,7 @@ impl ServerCertVerifier for Trust {
         let may_pin = matches!(self.party, Party::Any | Party::Pinned);
         let pin = may_pin.then(|| self.authorities.pin_of(&leaf)).flatten();
         match pin {
-            Some(own) => self.authorities.judge((&leaf, &[], own), Purpose::Server, now)?,
+            Some(own) => self.authorities.judge(&leaf, &[], own, Purpose::Server, now)?,
             None => self.authorities.verify(&leaf, intermediates, Purpose::Server, now)?,
         };
         if pin.is_none() || (leaf.has_alternative_names && self.party == Party::Any) {

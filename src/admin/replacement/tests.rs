@@ -63,8 +63,8 @@ fn the_old_one_is_out_when_that_is_committed() {
         (&uncommitted(&done), ReplacementStep::OldOut),
         (&done, ReplacementStep::Done),
     ] {
-        assert_eq!(step_of(members, (N2, NEW)), step, "{members:?}");
-        assert_eq!(step_of(members, (N2, OLD)), ReplacementStep::Begun, "{members:?}");
+        assert_eq!(step_of(members, N2, NEW), step, "{members:?}");
+        assert_eq!(step_of(members, N2, OLD), ReplacementStep::Begun, "{members:?}");
     }
 }
 

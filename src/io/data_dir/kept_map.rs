@@ -113,11 +113,8 @@ pub(crate) fn write_map(
     cluster: ClusterId,
     write: &MapWrite,
 ) -> Result<(), DataDirError> {
-    replace_file(
-        data_dir,
-        FILE,
-        &MapFile { cluster, epoch: write.epoch, map: write.bytes.clone() }.encode(),
-    )
+    let file = MapFile { cluster, epoch: write.epoch, map: write.bytes.clone() };
+    replace_file(data_dir, FILE, &file.encode())
 }
 
 #[cfg(test)]

@@ -34,9 +34,6 @@ pub(crate) fn write_users(
     cluster: ClusterId,
     table: &UserTable,
 ) -> Result<(), DataDirError> {
-    replace_file(
-        data_dir,
-        FILE,
-        &MapFile { cluster, epoch: table.version, map: table.bytes.clone() }.encode(),
-    )
+    let file = MapFile { cluster, epoch: table.version, map: table.bytes.clone() };
+    replace_file(data_dir, FILE, &file.encode())
 }

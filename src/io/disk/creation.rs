@@ -81,7 +81,7 @@ impl Creator {
                     Ok(!pace.hurry.is_raised())
                 }
             };
-            match create_segment(&directory, segment, (length, ZEROES), go_on) {
+            match create_segment(&directory, segment, length, ZEROES, go_on) {
                 Ok(file) => mailbox.post(Some(file)),
                 Err(_) if stop.is_raised() => {}
                 Err(error) if is_disk_full(&error) => {
@@ -139,7 +139,7 @@ pub(crate) fn create_first_segment(
 ) -> io::Result<()> {
     let clock = Clock::start();
     let until = clock.now() + FIRST_TIME_MAX;
-    create_segment(directory, segment, (length, FIRST_ZEROES), |_, _| {
+    create_segment(directory, segment, length, FIRST_ZEROES, |_, _| {
         Ok(is_zeroed && clock.now() < until)
     })
     .map(drop)
@@ -150,12 +150,13 @@ pub(crate) fn create_first_segment(
 fn create_segment(
     directory: &Path,
     segment: SegmentId,
-    sizes: (u64, usize),
+    length: u64,
+    slice: usize,
     go_on: impl Fn(u64, Micros) -> io::Result<bool>,
 ) -> io::Result<File> {
     let path = directory.join(segment_name(segment));
     let temporary = path.with_extension("log.tmp");
-    if let Err(error) = write_zeroes(&temporary, sizes, go_on) {
+    if let Err(error) = write_zeroes(&temporary, length, slice, go_on) {
         // This frees the room. A file that stays does no harm.
         let _ = fs::remove_file(&temporary);
         return Err(error);
@@ -169,7 +170,8 @@ fn create_segment(
 
 fn write_zeroes(
     path: &Path,
-    (length, slice): (u64, usize),
+    length: u64,
+    slice: usize,
     go_on: impl Fn(u64, Micros) -> io::Result<bool>,
 ) -> io::Result<()> {
     let file = create_direct(path)?;

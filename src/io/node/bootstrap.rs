@@ -65,7 +65,8 @@ pub(super) fn run(
     mut config: NodeConfig,
     founding: Founding,
     peer_port: &TcpListener,
-    (starting, clock): (&Starting, Clock),
+    starting: &Starting,
+    clock: Clock,
 ) -> Result<NodeConfig, RunError> {
     let listed = config.shard_map.nodes.iter().map(|node| (node.id, node.peer_address.clone()));
     let lanes = config.first_lanes.clone();

@@ -106,7 +106,7 @@ fn serve<F: FnOnce()>(
     if let Some(founding) = bootstrap::wanted(&config, &locked)? {
         early_signals = Some(signals::exit_at_once()?);
         let peer_port = listeners.peer.as_ref().expect("no core has taken it");
-        config = bootstrap::run(config, founding, peer_port, (&starting, clock))?;
+        config = bootstrap::run(config, founding, peer_port, &starting, clock)?;
     }
     let data_dir = locked.open(&config)?;
     let config = with_kept_map(config)?;

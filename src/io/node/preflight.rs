@@ -95,20 +95,6 @@ pub enum PreflightError {
         /// The system's error.
         source: io::Error,
     },
-    /// Never returned: a node does without `fallocate`.
-    #[error("the file system of `{}` lacks fallocate(2): {source}", path.display())]
-    NoAllocation {
-        /// The directory.
-        path: PathBuf,
-        /// The system's error.
-        source: io::Error,
-    },
-    /// Never returned: a node does without direct I/O.
-    #[error("the file system of `{}` ignores O_DIRECT", path.display())]
-    DirectIoIgnored {
-        /// The directory.
-        path: PathBuf,
-    },
     /// Another process listens on the address.
     #[error(
         "{flag} {address} is in use by another process (another sunstar?): stop it, or choose \

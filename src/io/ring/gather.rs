@@ -107,12 +107,7 @@ impl<C: Copy> Gather<C> {
 
     /// Holds a client's `request` if that pays, and returns whether it did. If not, the caller
     /// serves it after the held ones.
-    pub(super) fn hold(
-        &mut self,
-        now: Time,
-        (client, habit): (C, &mut Habit),
-        request: &[u8],
-    ) -> bool {
+    pub(super) fn hold(&mut self, now: Time, client: C, habit: &mut Habit, request: &[u8]) -> bool {
         // A client that asks without an answer has a request waiting anyway.
         let per_round = if habit.answered.is_none() { 1 } else { 2 };
         self.observe(now, habit);

@@ -64,8 +64,10 @@ impl Core {
     /// Notes that the gateway calls a client `address`, if that belongs to a node that is up.
     pub(super) fn count_dial(&mut self, connection: ConnectionId, address: &str) {
         let node = self.peering.map().nodes.iter().find(|node| node.client_address == address);
-        if let Some(up) = node.and_then(|it| Some((it.id, self.reactor.up_since(it.id)?))) {
-            self.meters.dials.dialled(self.now, connection, up);
+        if let Some((node, since)) =
+            node.and_then(|it| Some((it.id, self.reactor.up_since(it.id)?)))
+        {
+            self.meters.dials.dialled(self.now, connection, node, since);
         }
     }
 

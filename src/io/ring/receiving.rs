@@ -212,7 +212,7 @@ impl Core {
     fn take_request(&mut self, token: Token, request: &[u8]) {
         let socket = self.sockets.get_mut(token).expect("it was just read");
         let client = (token, socket.role);
-        if !self.gather.hold(self.now, (client, &mut socket.habit), request) {
+        if !self.gather.hold(self.now, client, &mut socket.habit, request) {
             self.serve_held();
             self.serve(client, request);
         }

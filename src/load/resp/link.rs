@@ -67,7 +67,7 @@ pub(super) struct Reply {
 }
 
 /// One connection, or the wish for one.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Link {
     pub(super) address: String,
     /// `None`: there is none now.
@@ -86,15 +86,7 @@ pub(super) struct Link {
 
 impl Link {
     pub(super) fn new(address: String) -> Self {
-        Self {
-            address,
-            connection: None,
-            announced: false,
-            requests: Stream::default(),
-            sent: 0,
-            awaited: VecDeque::new(),
-            received: Stream::default(),
-        }
+        Self { address, ..Self::default() }
     }
 
     /// Adds a command to what is to be sent.

@@ -108,7 +108,8 @@ impl<S: Copy + Ord> Peering<S> {
     pub(super) fn detector_answered(
         &mut self,
         now: Time,
-        (socket, node): (S, NodeId),
+        socket: S,
+        node: NodeId,
         frame: &Frame<'_>,
         store: &mut dyn Store,
     ) -> Result<(), Ending> {
@@ -141,8 +142,10 @@ impl<S: Copy + Ord> Peering<S> {
 
     pub(super) fn ping(
         &mut self,
-        (now, clock): (Time, WallTime),
-        (socket, from): (S, NodeId),
+        now: Time,
+        clock: WallTime,
+        socket: S,
+        from: NodeId,
         frame: &Frame<'_>,
         store: &mut dyn Store,
     ) -> Result<(), Ending> {
@@ -171,7 +174,8 @@ impl<S: Copy + Ord> Peering<S> {
 
     pub(super) fn pong(
         &mut self,
-        (now, wall): (Time, WallTime),
+        now: Time,
+        wall: WallTime,
         node: NodeId,
         frame: &Frame<'_>,
     ) -> Result<(), Ending> {

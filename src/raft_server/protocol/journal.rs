@@ -63,7 +63,8 @@ impl Journal {
     pub(super) fn begin_log(
         &mut self,
         log: GroupId,
-        (term, index): (Term, Index),
+        term: Term,
+        index: Index,
         doubt: Option<Doubt>,
     ) {
         self.stage(log, Record::Reset { index, term });

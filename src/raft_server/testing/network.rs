@@ -133,7 +133,8 @@ impl State {
     fn post(
         &mut self,
         simulation: &Simulation,
-        (from, to): (&Address, &Address),
+        from: &Address,
+        to: &Address,
         arrival: Arrival,
         is_late: bool,
     ) {
@@ -156,7 +157,7 @@ impl State {
     /// Tells `to` that its connection to `lost` broke.
     fn report(&mut self, simulation: &Simulation, lost: &Address, to: &Address) {
         if !self.is_cut(lost, to) {
-            self.post(simulation, (lost, to), Arrival::Disconnected(lost.clone()), false);
+            self.post(simulation, lost, to, Arrival::Disconnected(lost.clone()), false);
         }
     }
 
@@ -198,10 +199,10 @@ impl Transport for MemoryTransport {
             return;
         }
         if simulation.chance(state.conditions.duplicate_percent) {
-            state.post(simulation, (from, to), Arrival::Frame(frame.clone()), true);
+            state.post(simulation, from, to, Arrival::Frame(frame.clone()), true);
         }
         let is_late = simulation.chance(state.conditions.late_percent);
-        state.post(simulation, (from, to), Arrival::Frame(frame), is_late);
+        state.post(simulation, from, to, Arrival::Frame(frame), is_late);
     }
 
     fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<Arrival> {

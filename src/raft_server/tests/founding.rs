@@ -6,8 +6,8 @@ use sunstar_raft::MessageBody;
 
 use super::store::Store;
 use super::{
-    GROUP, N1, N2, N3, SECOND, clusters, drop_notes, fill, lanes_of, on_clusters, outsider,
-    reach_phase, rejection, status,
+    GROUP, N1, N2, N3, SECOND, clusters, drop_notes, fill, lanes_of, on_clusters,
+    on_unchecked_clusters, outsider, reach_phase, rejection, status,
 };
 use crate::protocol::frame::{Note, Word};
 use crate::testing::{Cluster, ClusterConfig, Disk};
@@ -112,18 +112,16 @@ fn a_wiped_only_founder_finds_the_group_that_has_grown() {
 
 #[test]
 fn an_only_founder_that_deletes_its_copy_finds_the_idle_group_again() {
-    for cluster in clusters(1, |_| {}) {
-        cluster.block_on(async {
-            grow(&cluster).await;
-            let host = cluster.host(N1).unwrap();
-            cluster.server(N1).await.stop().await.unwrap();
-            cluster.sleep(30 * SECOND).await;
-            host.delete(GROUP).await.unwrap();
-            let server = host.start(founders(&cluster, &[N1]), Store::default).await.unwrap();
-            server.ready().await.unwrap();
-            assert_eq!(server.submit("f").await.unwrap(), 600);
-        });
-    }
+    on_unchecked_clusters(1, async |cluster| {
+        grow(cluster).await;
+        let host = cluster.host(N1).unwrap();
+        cluster.server(N1).await.stop().await.unwrap();
+        cluster.sleep(30 * SECOND).await;
+        host.delete(GROUP).await.unwrap();
+        let server = host.start(founders(cluster, &[N1]), Store::default).await.unwrap();
+        server.ready().await.unwrap();
+        assert_eq!(server.submit("f").await.unwrap(), 600);
+    });
 }
 
 #[test]
@@ -187,29 +185,24 @@ fn a_host_with_a_used_id_at_another_address_is_refused_and_disturbs_nobody() {
 
 #[test]
 fn a_start_that_contradicts_the_host_or_its_storage_is_refused() {
-    for cluster in clusters(1, |_| {}) {
-        cluster.block_on(async {
-            let (server, host) = (cluster.server(N1).await, cluster.host(N1).unwrap());
-            let start = async |config| match rejection(host.start(config, Store::default).await) {
-                Reason::Config(error) => error,
-                other => panic!("{other}"),
-            };
-            server.submit("kx").await.unwrap();
-            assert_eq!(start(founders(&cluster, &[N1])).await, ConfigError::Running(GROUP));
-            server.stop().await.unwrap();
-            let lanes = |lanes| GroupConfig::with_lanes(GROUP, cluster.members([N1]), lanes);
-            assert!(matches!(start(lanes(2)).await, ConfigError::LanesDiffer { asked: 2, .. }));
-            assert!(matches!(start(lanes(0)).await, ConfigError::Lanes { .. }));
-            assert!(matches!(start(lanes(65)).await, ConfigError::Lanes { .. }));
-            host.delete(GROUP).await.unwrap();
-            assert!(matches!(
-                start(founders(&cluster, &[N2])).await,
-                ConfigError::NotAFounder { .. }
-            ));
-            let widest = host.start(lanes(64), Store::default).await.unwrap();
-            assert_eq!(widest.submit("kx").await.unwrap(), 1);
-        });
-    }
+    on_unchecked_clusters(1, async |cluster| {
+        let (server, host) = (cluster.server(N1).await, cluster.host(N1).unwrap());
+        let start = async |config| match rejection(host.start(config, Store::default).await) {
+            Reason::Config(error) => error,
+            other => panic!("{other}"),
+        };
+        server.submit("kx").await.unwrap();
+        assert_eq!(start(founders(cluster, &[N1])).await, ConfigError::Running(GROUP));
+        server.stop().await.unwrap();
+        let lanes = |lanes| GroupConfig::with_lanes(GROUP, cluster.members([N1]), lanes);
+        assert!(matches!(start(lanes(2)).await, ConfigError::LanesDiffer { asked: 2, .. }));
+        assert!(matches!(start(lanes(0)).await, ConfigError::Lanes { .. }));
+        assert!(matches!(start(lanes(65)).await, ConfigError::Lanes { .. }));
+        host.delete(GROUP).await.unwrap();
+        assert!(matches!(start(founders(cluster, &[N2])).await, ConfigError::NotAFounder { .. }));
+        let widest = host.start(lanes(64), Store::default).await.unwrap();
+        assert_eq!(widest.submit("kx").await.unwrap(), 1);
+    });
 }
 
 #[test]

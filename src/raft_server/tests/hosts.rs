@@ -7,8 +7,8 @@ use sunstar_base::GroupId;
 
 use super::store::Store;
 use super::{
-    GROUP, MILLISECOND, N1, N2, N3, SECOND, clusters, drop_notes, fill, on_clusters, rejection,
-    status,
+    GROUP, MILLISECOND, N1, N2, N3, SECOND, drop_notes, fill, on_clusters, on_unchecked_clusters,
+    rejection, status,
 };
 use crate::parts::Transport;
 use crate::protocol::frame::{Frame, Note, Sender};
@@ -95,36 +95,34 @@ fn a_wiped_host_fetches_the_snapshots_of_many_groups_without_long_pauses() {
 
 #[test]
 fn one_group_is_stopped_started_again_and_deleted_while_another_runs() {
-    for cluster in clusters(3, |_| {}) {
-        cluster.block_on(async {
-            let (group, host) = (GroupId(3), cluster.host(N1).unwrap());
-            let servers = start(&cluster, group.0).await;
-            let (old, handle) = (&servers[0], servers[0].handle());
-            assert_eq!(handle.submit("kx").await.unwrap(), 1);
-            let running = rejection(host.delete(group).await);
-            assert!(matches!(running, Reason::Config(ConfigError::Running(_))));
-            old.stop().await.unwrap();
-            assert_eq!(servers[1].submit("kx").await.unwrap(), 2);
-            let config = GroupConfig::join(group, [cluster.address(N2)]);
-            let new = host.start(config.clone(), Store::default).await.unwrap();
-            assert_eq!(new.handle().submit("kx").await.unwrap(), 3);
-            assert!(matches!(rejection(old.submit("kx").await), Reason::Stopped));
-            assert!(matches!(rejection(handle.submit("kx").await), Reason::Stopped));
-            new.stop().await.unwrap();
+    on_unchecked_clusters(3, async |cluster| {
+        let (group, host) = (GroupId(3), cluster.host(N1).unwrap());
+        let servers = start(cluster, group.0).await;
+        let (old, handle) = (&servers[0], servers[0].handle());
+        assert_eq!(handle.submit("kx").await.unwrap(), 1);
+        let running = rejection(host.delete(group).await);
+        assert!(matches!(running, Reason::Config(ConfigError::Running(_))));
+        old.stop().await.unwrap();
+        assert_eq!(servers[1].submit("kx").await.unwrap(), 2);
+        let config = GroupConfig::join(group, [cluster.address(N2)]);
+        let new = host.start(config.clone(), Store::default).await.unwrap();
+        assert_eq!(new.handle().submit("kx").await.unwrap(), 3);
+        assert!(matches!(rejection(old.submit("kx").await), Reason::Stopped));
+        assert!(matches!(rejection(handle.submit("kx").await), Reason::Stopped));
+        new.stop().await.unwrap();
+        host.delete(group).await.unwrap();
+        let empty = host.start(config, Store::default).await.unwrap();
+        assert_eq!(empty.read_stale(Store::clone), Store::default());
+        assert_eq!(empty.handle().read(|it| it.get(b'k')).await.unwrap().unwrap(), b"xxx");
+        fill(cluster, N1).await;
+        empty.stop().await.unwrap();
+        cluster.server(N1).await.stop().await.unwrap();
+        for group in [group, GROUP] {
+            assert!(!cluster.disk(N1).is_empty());
             host.delete(group).await.unwrap();
-            let empty = host.start(config, Store::default).await.unwrap();
-            assert_eq!(empty.read_stale(Store::clone), Store::default());
-            assert_eq!(empty.handle().read(|it| it.get(b'k')).await.unwrap().unwrap(), b"xxx");
-            fill(&cluster, N1).await;
-            empty.stop().await.unwrap();
-            cluster.server(N1).await.stop().await.unwrap();
-            for group in [group, GROUP] {
-                assert!(!cluster.disk(N1).is_empty());
-                host.delete(group).await.unwrap();
-            }
-            assert!(cluster.disk(N1).is_empty());
-        });
-    }
+        }
+        assert!(cluster.disk(N1).is_empty());
+    });
 }
 
 #[test]

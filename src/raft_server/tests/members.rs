@@ -7,8 +7,8 @@ use sunstar_base::NodeId;
 
 use super::store::Store;
 use super::{
-    GROUP, MILLISECOND, N1, N2, N3, SECOND, clusters, drop_notes, fill, on_clusters, outsider,
-    reach_phase, rejection, status,
+    GROUP, MILLISECOND, N1, N2, N3, SECOND, clusters, drop_notes, fill, on_clusters,
+    on_unchecked_clusters, outsider, reach_phase, rejection, status,
 };
 use crate::protocol::frame::Note;
 use crate::testing::{Cluster, Disk, Task};
@@ -128,22 +128,19 @@ fn a_joiner_at_a_dead_members_address_logs_nothing_and_can_replace_it() {
 
 #[test]
 fn a_member_moves_to_another_address_with_its_disk() {
-    for cluster in clusters(3, |_| {}) {
-        cluster.block_on(async {
-            fill(&cluster, N1).await;
-            cluster.settle().await;
-            cluster.retire(N3);
-            cluster.server(N1).await.add_voter(N3, "moved").await.unwrap();
-            let host = outsider(&cluster, HostConfig::new(N3, "moved"), &cluster.disk(N3));
-            let moved =
-                host.start(GroupConfig::join(GROUP, ["unused"]), Store::default).await.unwrap();
-            moved.ready().await.unwrap();
-            cluster.crash(N2);
-            cluster.restart(N1);
-            cluster.sleep(5 * SECOND).await;
-            assert_eq!(moved.submit("f").await.unwrap(), 600);
-        });
-    }
+    on_unchecked_clusters(3, async |cluster| {
+        fill(cluster, N1).await;
+        cluster.settle().await;
+        cluster.retire(N3);
+        cluster.server(N1).await.add_voter(N3, "moved").await.unwrap();
+        let host = outsider(cluster, HostConfig::new(N3, "moved"), &cluster.disk(N3));
+        let moved = host.start(GroupConfig::join(GROUP, ["unused"]), Store::default).await.unwrap();
+        moved.ready().await.unwrap();
+        cluster.crash(N2);
+        cluster.restart(N1);
+        cluster.sleep(5 * SECOND).await;
+        assert_eq!(moved.submit("f").await.unwrap(), 600);
+    });
 }
 
 #[test]

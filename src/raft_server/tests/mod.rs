@@ -45,6 +45,11 @@ fn on_clusters(voters: u64, test: impl AsyncFn(&Cluster<Store>)) {
     });
 }
 
+/// Like `on_clusters`, but without the final check of each cluster.
+fn on_unchecked_clusters(voters: u64, test: impl AsyncFn(&Cluster<Store>)) {
+    clusters(voters, |_| {}).for_each(move |cluster| cluster.block_on(test(&cluster)));
+}
+
 fn clusters(voters: u64, adjust: impl Fn(&mut HostConfig)) -> impl Iterator<Item = Cluster<Store>> {
     seeds(0..4).map(move |seed| {
         let mut config =

@@ -3,7 +3,8 @@
 use super::disk_store::{DiskStore, disk_cluster};
 use super::store::Store;
 use super::{
-    GROUP, MILLISECOND, N1, N2, N3, SECOND, clusters, fill, lanes_of, outsider, rejection, status,
+    GROUP, MILLISECOND, N1, N2, N3, SECOND, clusters, fill, lanes_of, on_unchecked_clusters,
+    outsider, rejection, status,
 };
 use crate::sessions::Sessions;
 use crate::testing::{Cluster, ClusterConfig, Disk};
@@ -88,33 +89,30 @@ fn a_crash_during_a_deletion_or_an_import_leaves_all_or_nothing() {
 
 #[test]
 fn members_find_each_other_when_all_addresses_change() {
-    for cluster in clusters(3, |_| {}) {
-        cluster.block_on(async {
-            fill(&cluster, N1).await;
-            cluster.settle().await;
-            cluster.nodes().into_iter().for_each(|node| cluster.retire(node));
-            for list in ["1=a,2=b,3=c", "1=b,2=c,3=a"] {
-                let (members, mut servers): (Members, _) = (list.parse().unwrap(), Vec::new());
-                for (node, address) in members.all() {
-                    let config = GroupConfig::with_lanes(
-                        GROUP,
-                        members.clone(),
-                        lanes_of(cluster.simulation().seed()),
-                    );
-                    let host =
-                        outsider(&cluster, HostConfig::new(node, address), &cluster.disk(node));
-                    servers.push(host.start(config, Store::default).await.unwrap());
-                }
-                for server in &servers {
-                    assert_eq!(server.submit("f").await.expect(list), 600);
-                }
-                servers[0].change_members(members).await.unwrap();
-                for server in servers {
-                    server.host().stop().await.unwrap();
-                }
+    on_unchecked_clusters(3, async |cluster| {
+        fill(cluster, N1).await;
+        cluster.settle().await;
+        cluster.nodes().into_iter().for_each(|node| cluster.retire(node));
+        for list in ["1=a,2=b,3=c", "1=b,2=c,3=a"] {
+            let (members, mut servers): (Members, _) = (list.parse().unwrap(), Vec::new());
+            for (node, address) in members.all() {
+                let config = GroupConfig::with_lanes(
+                    GROUP,
+                    members.clone(),
+                    lanes_of(cluster.simulation().seed()),
+                );
+                let host = outsider(cluster, HostConfig::new(node, address), &cluster.disk(node));
+                servers.push(host.start(config, Store::default).await.unwrap());
             }
-        });
-    }
+            for server in &servers {
+                assert_eq!(server.submit("f").await.expect(list), 600);
+            }
+            servers[0].change_members(members).await.unwrap();
+            for server in servers {
+                server.host().stop().await.unwrap();
+            }
+        }
+    });
 }
 
 #[test]

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use super::disk_store::{Device, DiskCluster, DiskStore, disk_cluster};
 use super::store::Store;
 use super::{
-    GROUP, N1, N2, N3, SECOND, clusters, drop_notes, fill, lanes_of, metrics, rejection, seeds,
-    status,
+    GROUP, N1, N2, N3, SECOND, drop_notes, fill, lanes_of, metrics, on_unchecked_clusters,
+    rejection, seeds, status,
 };
 use crate::protocol::frame::{Note, Word};
 use crate::testing::ClusterConfig;
@@ -238,32 +238,28 @@ fn a_member_that_cannot_merge_or_apply_takes_a_bounded_backlog() {
 
 #[test]
 fn a_machine_in_memory_moves_to_disk_and_one_of_another_log_is_refused() {
-    for cluster in clusters(1, |_| {}) {
-        cluster.block_on(async {
-            fill(&cluster, N1).await;
-            cluster.server(N1).await.stop().await.unwrap();
-            let (host, config) = (cluster.host(N1).unwrap(), GroupConfig::join(GROUP, ["unused"]));
-            let start = |device| {
-                host.start_on_disk(config.clone(), DiskStore::open(cluster.simulation(), device))
-            };
-            let device = Rc::<Device>::default();
-            for length in [601, 602] {
-                let server = start(device.clone()).await.unwrap();
-                assert_eq!(server.submit("fx").await.unwrap(), length);
-                server.stop().await.unwrap();
-            }
-            assert!(
-                rejection(start(Rc::default()).await)
-                    .to_string()
-                    .contains("has applied 0 commands")
-            );
-            assert!(
-                rejection(host.start(config.clone(), Store::default).await)
-                    .to_string()
-                    .contains("start_on_disk")
-            );
-            host.delete(GROUP).await.unwrap();
-            assert!(rejection(start(device).await).to_string().contains("has no log"));
-        });
-    }
+    on_unchecked_clusters(1, async |cluster| {
+        fill(cluster, N1).await;
+        cluster.server(N1).await.stop().await.unwrap();
+        let (host, config) = (cluster.host(N1).unwrap(), GroupConfig::join(GROUP, ["unused"]));
+        let start = |device| {
+            host.start_on_disk(config.clone(), DiskStore::open(cluster.simulation(), device))
+        };
+        let device = Rc::<Device>::default();
+        for length in [601, 602] {
+            let server = start(device.clone()).await.unwrap();
+            assert_eq!(server.submit("fx").await.unwrap(), length);
+            server.stop().await.unwrap();
+        }
+        assert!(
+            rejection(start(Rc::default()).await).to_string().contains("has applied 0 commands")
+        );
+        assert!(
+            rejection(host.start(config.clone(), Store::default).await)
+                .to_string()
+                .contains("start_on_disk")
+        );
+        host.delete(GROUP).await.unwrap();
+        assert!(rejection(start(device).await).to_string().contains("has no log"));
+    });
 }

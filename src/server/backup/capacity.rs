@@ -71,7 +71,8 @@ impl Limits {
     fn check(
         &self,
         node: NodeId,
-        (needed, lasting): (u64, u64),
+        needed: u64,
+        lasting: u64,
         memory: Option<u64>,
         warn: fn(&str),
     ) -> Result<bool, Failure> {
@@ -190,8 +191,7 @@ impl<'a> Capacity<'a> {
         for &(node, memory) in &self.memories {
             let sum = |bytes| allotment::bytes_on(owners, node, bytes);
             let needed = sum(self.slot_bytes);
-            may_evict |=
-                self.limits.check(node, (needed, sum(self.lasting_bytes)), memory, note)?;
+            may_evict |= self.limits.check(node, needed, sum(self.lasting_bytes), memory, note)?;
             if memory.is_none() && needed > 0 {
                 note(&format!("warning: {node} needs {}, and its memory is unknown", size(needed)));
             }

@@ -102,7 +102,7 @@ fn write(matches: &ArgMatches) -> Result<Summary, Failure> {
         is_for_valkey: matches.get_flag("for-valkey"),
     };
     let (spool, cut, origin) = unpack(matches)?;
-    let totals = convert((spool, &cut), &file, dialect, unwritable)?;
+    let totals = convert(spool, &cut, &file, dialect, unwritable)?;
     publish(&file, path, &directory).map_err(unwritable)?;
     let text = format!("{name} holds the cluster as of {}: {totals}", date(cut.time));
     let summary = Summary { text, json: totals.json(&cut) };
@@ -119,13 +119,14 @@ pub fn export_for_sync(source: &Source) -> Result<File, String> {
         let file = tempfile::tempfile().map_err(no_room)?;
         let dialect =
             Dialect { has_functions: true, is_for_redis_8_8: false, is_for_valkey: false };
-        convert((spool, &cut), &file, dialect, no_room).map(|_| file)
+        convert(spool, &cut, &file, dialect, no_room).map(|_| file)
     };
     make().map_err(|failure| failure.text)
 }
 
 fn convert(
-    (mut spool, cut): (Spool, &Cut),
+    mut spool: Spool,
+    cut: &Cut,
     file: &File,
     Dialect { has_functions, is_for_redis_8_8, is_for_valkey }: Dialect,
     unwritable: impl Fn(io::Error) -> Failure,

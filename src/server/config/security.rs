@@ -9,8 +9,8 @@ use super::settings::Settings;
 use crate::acl::Digest;
 use crate::client::Access;
 use crate::io::{Security, TlsMode};
-use crate::load::access::{USER_VARIABLE, access_as, read_password};
 use crate::tls::{Audience, NodeFiles, NodeTls, host_of};
+use sunstar_cli::access::{USER_VARIABLE, access_as, read_password};
 
 pub(super) fn check(settings: &Settings, layers: &Layers) -> Result<(), ConfigError> {
     // Whoever sets one of these believes that connections are encrypted.

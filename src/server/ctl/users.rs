@@ -8,9 +8,9 @@ use clap::ArgMatches;
 use serde_json::{Value, json};
 use sunstar_acl::Digest;
 use sunstar_admin::UserOperation;
+use sunstar_cli::access::read_password;
 use sunstar_cli::failure::Failure;
 use sunstar_cli::is_json;
-use sunstar_load_engine::access::read_password;
 use sunstar_remote::asking::ask;
 use sunstar_remote::master::Master;
 

@@ -8,12 +8,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
-use sunstar_cli::{byte_size, output};
+use sunstar_cli::seconds::duration;
+use sunstar_cli::{byte_size, output, ports};
 
 use crate::base::limits::{LONG_KEY_MAX, LONG_VALUE_MAX};
 use crate::client::CommandError;
-use crate::load::command_line::duration;
-use crate::load::ports;
 
 /// Where a plain `sunstar start` and the first node of `sunstar dev` listen.
 const USUAL_TARGET: &str = "127.0.0.1:7400";
@@ -139,10 +138,7 @@ impl Request {
 }
 
 fn from_hex(text: &[u8]) -> Result<Vec<u8>, String> {
-    let digit = |byte: u8| u8::try_from(char::from(byte).to_digit(16)?).ok();
-    let byte = |pair: &[u8]| Some(digit(pair[0])? << 4 | digit(*pair.get(1)?)?);
-    let bytes: Option<_> = text.chunks(2).map(byte).collect();
-    bytes.ok_or_else(|| {
+    sunstar_cli::hex_bytes(text).ok_or_else(|| {
         "--hex-key takes two hexadecimal digits for each byte, such as 6b00ff".to_owned()
     })
 }

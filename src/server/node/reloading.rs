@@ -14,13 +14,20 @@ use crate::server::config::machine::Machine;
 use crate::server::config::{Config, sources};
 use crate::tls::NodeFiles;
 
+/// The inputs from which a reload reads the configuration again.
+pub(super) struct ConfigSources {
+    pub file: Option<PathBuf>,
+    pub flags: ArgMatches,
+    /// The CPUs and memory that the node found when it started.
+    pub machine: Machine,
+}
+
 /// Larger files are refused when they are loaded.
 const FILE_MAX: u64 = 8 << 20;
 
 /// The settings of a running node.
 pub(super) struct Running {
-    /// The configuration file, the flags, and the machine at the start.
-    sources: (Option<PathBuf>, ArgMatches, Machine),
+    sources: ConfigSources,
     refilter: Refilter,
     /// `CONFIG SET loglevel` has replaced the level of the settings.
     has_clients_filter: bool,
@@ -38,7 +45,7 @@ pub(super) struct Running {
 impl Running {
     /// Also returns the first settings for the cores, and what the node presents to others before it runs.
     pub(super) fn start(
-        sources: (Option<PathBuf>, ArgMatches, Machine),
+        sources: ConfigSources,
         started: Layers,
         config: Config,
         refilter: Refilter,
@@ -102,7 +109,7 @@ impl Running {
 
 impl Reload for Running {
     fn reload(&mut self) -> Result<(Security, Vec<Unchanged>), String> {
-        let (file, flags, machine) = &self.sources;
+        let ConfigSources { file, flags, machine } = &self.sources;
         let newer = sources::gather(file.as_deref(), flags).map_err(|it| it.to_string())?;
         let config = Config::read(&newer, machine).map_err(|it| it.to_string())?;
         let watch = Watch::new(config.settings.tls_files().as_ref());

@@ -9,7 +9,7 @@ use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 use sunstar_cli::failure::Failure;
 use sunstar_remote::connection;
 
-use super::reloading::Running;
+use super::reloading::{ConfigSources, Running};
 use super::{joining, logging};
 use crate::io::{self, Archiver, Exporter, NodeConfig, Reloader, RunError};
 use crate::server::config::machine::Machine;
@@ -44,7 +44,8 @@ pub(crate) const EXIT_WITH_PARENT: &str = "exit-with-parent";
 pub(crate) fn run(
     file: Option<PathBuf>,
     matches: &ArgMatches,
-    (exporter, archiver): (Exporter, Archiver),
+    exporter: Exporter,
+    archiver: Archiver,
 ) -> Result<ExitCode, Failure> {
     let machine = Machine::look();
     let layers = sources::gather(file.as_deref(), matches)?;
@@ -55,9 +56,13 @@ pub(crate) fn run(
         follow(parent).map_err(Failure::failed)?;
     }
     let refilter = logging::start(&config.settings);
-    let (running, security, access) =
-        Running::start((file, matches.clone(), machine), layers, config.clone(), refilter)
-            .map_err(Failure::usage)?;
+    let (running, security, access) = Running::start(
+        ConfigSources { file, flags: matches.clone(), machine },
+        layers,
+        config.clone(),
+        refilter,
+    )
+    .map_err(Failure::usage)?;
     connection::use_access(access);
     let reloader = Reloader::spawn(running).map_err(Failure::failed)?;
     let on_signal = reloader.clone();

@@ -2,9 +2,9 @@
 
 use sunstar_base::ClusterId;
 use sunstar_cli::failure::Failure;
+use sunstar_cli::ports;
 use sunstar_client::Options;
 use sunstar_client::blocking::{Client, ConnectError};
-use sunstar_load_engine::{Protocol, ports};
 
 use super::connection::access;
 use super::identity;
@@ -48,7 +48,7 @@ pub fn cluster(addresses: &[String]) -> Result<ClusterId, Failure> {
 /// # Errors
 /// If every one speaks another protocol.
 pub fn check_kind(addresses: &[String]) -> Result<(), Failure> {
-    let wrong = ports::describe_wrong(addresses, Protocol::Native, access());
+    let wrong = ports::describe_wrong(addresses, false, access());
     wrong
         .map_or(Ok(()), |wrong| Err(Failure::unreachable(format!("wrong port: {wrong}; {REMEDY}"))))
 }

@@ -4,8 +4,8 @@ use std::io;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use sunstar_cli::ports;
 use sunstar_client::Access;
-use sunstar_load_engine::ports;
 use sunstar_tls::Stream;
 
 /// A process runs one command, as one user.

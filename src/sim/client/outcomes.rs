@@ -98,12 +98,7 @@ impl Client {
 }
 
 fn told_twice(client: u64, completion: &Completion<'_>, now: Time) -> Failure {
-    Failure {
-        what: "a command has two outcomes".to_owned(),
-        place: format!("client {client}"),
-        at: Micros(now.0),
-        detail: format!("{completion:?}"),
-    }
+    client_failure(client, now, "a command has two outcomes", format!("{completion:?}"))
 }
 
 /// The reply to a call that stands in no history; the token, if it asked for one.
@@ -114,11 +109,9 @@ fn told_aside(
     now: Time,
 ) -> Result<Option<Vec<u8>>, Failure> {
     let Outcome::Applied(applied) = completion.outcome else { return Ok(None) };
-    let failure = |what: &str| Failure {
-        what: what.to_owned(),
-        place: format!("client {client}"),
-        at: Micros(now.0),
-        detail: format!("{aside:?}: {:?}", String::from_utf8_lossy(applied.value)),
+    let failure = |what: &str| {
+        let detail = format!("{aside:?}: {:?}", String::from_utf8_lossy(applied.value));
+        client_failure(client, now, what, detail)
     };
     let Some(reply) = Reply::read(applied.value) else {
         return Err(failure("the reply to a call cannot be read"));
@@ -136,30 +129,22 @@ fn told_aside(
 /// An operation was told what it cannot be told.
 fn no_reply_to(begun: &Begun, reply: &[u8], now: Time) -> Failure {
     let reply = String::from_utf8_lossy(reply);
-    Failure {
-        what: "an operation has a reply that is none to it".to_owned(),
-        place: format!("client {}", begun.client),
-        at: Micros(now.0),
-        detail: format!("{begun:?}: {reply:?}"),
-    }
+    let what = "an operation has a reply that is none to it";
+    client_failure(begun.client, now, what, format!("{begun:?}: {reply:?}"))
 }
 
 /// A read that was not answered did not happen: it changes nothing.
 fn unknown_read(begun: &Begun, now: Time) -> Failure {
-    Failure {
-        what: "the outcome of a read is unknown".to_owned(),
-        place: format!("client {}", begun.client),
-        at: Micros(now.0),
-        detail: format!("{begun:?}"),
-    }
+    client_failure(begun.client, now, "the outcome of a read is unknown", format!("{begun:?}"))
 }
 
 /// A group forgets the result of a command only when its client says that it has it.
 fn forgotten(begun: &Begun, now: Time) -> Failure {
-    Failure {
-        what: "a group forgot a result that was still awaited".to_owned(),
-        place: format!("client {}", begun.client),
-        at: Micros(now.0),
-        detail: format!("{begun:?}"),
-    }
+    let what = "a group forgot a result that was still awaited";
+    client_failure(begun.client, now, what, format!("{begun:?}"))
+}
+
+fn client_failure(client: u64, now: Time, what: &str, detail: String) -> Failure {
+    let place = format!("client {client}");
+    Failure { what: what.to_owned(), place, at: Micros(now.0), detail }
 }

@@ -134,7 +134,8 @@ impl Bank {
 
     pub(crate) fn handle(
         &mut self,
-        (number, happened): (u64, &Happened),
+        number: u64,
+        happened: &Happened,
         world: &mut World,
         ledger: &mut Ledger,
     ) -> Result<(), Broken> {
@@ -144,7 +145,7 @@ impl Bank {
         let (command, began) = caller.command.take().expect("it was answered");
         if matches!(&reply, Reply::Error(error) if TOO_EARLY.iter().any(|it| error.starts_with(it)))
         {
-            caller.maybe_repeat((command, began), world);
+            caller.maybe_repeat(command, began, world);
             return Ok(());
         }
         let Some(event) = self.judge(at, &reply) else {

@@ -66,9 +66,9 @@ impl Caller {
     }
 
     /// A gateway has refused the command unseen. It is sent again if an earlier copy under `ONCE` may have run.
-    pub(super) fn maybe_repeat(&mut self, command: (String, Time), world: &mut World) {
+    pub(super) fn maybe_repeat(&mut self, command: String, began: Time, world: &mut World) {
         if self.failures > 0 && !self.is_bare {
-            self.command = Some(command);
+            self.command = Some((command, began));
             self.fail(world);
         }
     }

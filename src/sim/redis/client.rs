@@ -156,7 +156,7 @@ impl RedisClient {
             Happened::Received { bytes, .. } => {
                 connection.receive(node, bytes, world);
                 while let Some((awaited, replies)) = self.connection(node).poll(ledger) {
-                    self.replied((node, now), awaited, &replies, ledger)?;
+                    self.replied(node, now, awaited, &replies, ledger)?;
                 }
             }
             Happened::Closed { .. } => self.disconnect(node, world),
@@ -225,14 +225,15 @@ impl RedisClient {
 
     fn replied(
         &mut self,
-        (node, now): (NodeId, Time),
+        node: NodeId,
+        now: Time,
         awaited: Awaited,
         replies: &[Reply],
         ledger: &mut Ledger,
     ) -> Result<(), Broken> {
         match (awaited, replies) {
             (Awaited::Request(request), _) => {
-                return self.answered((node, now), request, replies, ledger);
+                return self.answered(node, now, request, replies, ledger);
             }
             (Awaited::Session, [Reply::Bulk(session)]) => {
                 _ = self.session.get_or_insert((session.clone(), 0));
@@ -250,7 +251,8 @@ impl RedisClient {
 
     fn answered(
         &mut self,
-        (node, now): (NodeId, Time),
+        node: NodeId,
+        now: Time,
         mut request: Request,
         replies: &[Reply],
         ledger: &mut Ledger,

@@ -126,7 +126,8 @@ impl Relay {
 
     pub(crate) fn handle(
         &mut self,
-        (number, happened): (u64, &Happened),
+        number: u64,
+        happened: &Happened,
         world: &mut World,
         ledger: &mut Ledger,
     ) -> Result<(), Broken> {
@@ -166,7 +167,7 @@ impl Relay {
                                 lap.text, lap.replies, lap.known
                             )
                         };
-                        self.check((runner, leg), score, known[runner], how)?;
+                        self.check(runner, leg, score, known[runner], how)?;
                         known[runner] = known[runner].max(score);
                     }
                 }
@@ -180,7 +181,8 @@ impl Relay {
     /// A read has found this number of a runner, although `known` had taken effect before.
     fn check(
         &mut self,
-        (runner, leg): (usize, usize),
+        runner: usize,
+        leg: usize,
         found: i64,
         known: i64,
         how: impl Fn() -> String,

@@ -137,7 +137,8 @@ impl Samplers {
 
     pub(crate) fn handle(
         &mut self,
-        (number, happened): (u64, &Happened),
+        number: u64,
+        happened: &Happened,
         world: &mut World,
         ledger: &mut Ledger,
     ) -> Result<(), Broken> {

@@ -41,11 +41,11 @@ impl Run<'_, '_> {
         } else if let Some(scripts) = self.scripts.as_mut().filter(|it| it.number() == number) {
             scripts.handle(happened, world, ledger)
         } else if self.bank.has(number) {
-            self.bank.handle((number, happened), world, ledger)
+            self.bank.handle(number, happened, world, ledger)
         } else if self.samplers.has(number) {
-            self.samplers.handle((number, happened), world, ledger)
+            self.samplers.handle(number, happened, world, ledger)
         } else if self.relay.has(number) {
-            self.relay.handle((number, happened), world, ledger)
+            self.relay.handle(number, happened, world, ledger)
         } else {
             self.collections.handle(number, happened, world, ledger)
         };

@@ -137,7 +137,7 @@ impl Run<'_, '_> {
         // Pieces need memory, so a staged `DEL` may be refused.
         self.client(client).restore_pieces();
         for (number, (key, call)) in calls.iter().enumerate() {
-            self.client(client).begin_trial(number, (key, call, reads), now);
+            self.client(client).begin_trial(number, key, call, reads, now);
         }
         self.serve(client)?;
         self.go_on_while(NEVER, |run| run.clients[&client].awaits_trials())?;
@@ -165,11 +165,11 @@ impl Run<'_, '_> {
         let Some((&number, client)) = random.choice(clients) else { return Ok(()) };
         let now = self.world.now();
         if trials.token.is_none() {
-            client.begin_trial(OPENING, (TAGS[0], &call_of(["SESSION", "OPEN"]), false), now);
+            client.begin_trial(OPENING, TAGS[0], &call_of(["SESSION", "OPEN"]), false, now);
         }
         for &number in volley {
             let trial = trials.attempt(number);
-            client.begin_trial(number, (&trial.key, &trial.call(), false), now);
+            client.begin_trial(number, &trial.key, &trial.call(), false, now);
         }
         self.serve(number)
     }

@@ -172,7 +172,7 @@ fn a_damaged_root_causes_no_panic_and_lifts_no_other_limit() {
             changed[position] ^= 1 << (position % 8);
             let Ok(root) = Listed::new(changed.into()) else { continue };
             let all = Authorities::new(vec![root, middle.clone()]);
-            Review::default().add(Path::new("ca.crt"), (&all, 2), &[]);
+            Review::default().add(Path::new("ca.crt"), &all, 2, &[]);
             assert!(verify(&Trust::new(all.into(), Party::Any), "leaf", IN_2030)[1].is_err());
         }
     }

@@ -63,10 +63,10 @@ impl Clients {
         let path = plan.history.clone();
         let file = File::create(&path).map_err(at("create", &path))?;
         let abandon = Arc::new(AtomicBool::new(false));
-        let flags = (Arc::clone(&stop), Arc::clone(&abandon));
+        let (stopped, abandoned) = (Arc::clone(&stop), Arc::clone(&abandon));
         let count = Arc::clone(&answered);
         let run = move || {
-            let engine = Engine::new(&plan, BufWriter::new(file), flags, count);
+            let engine = Engine::new(&plan, BufWriter::new(file), stopped, abandoned, count);
             engine.and_then(Engine::run).map_err(at("write the history", &path))
         };
         let thread = std::thread::Builder::new().name("clients".into()).spawn(run);
@@ -161,7 +161,8 @@ impl Engine {
     fn new(
         plan: &Plan,
         file: BufWriter<File>,
-        (stop, abandon): (Arc<AtomicBool>, Arc<AtomicBool>),
+        stop: Arc<AtomicBool>,
+        abandon: Arc<AtomicBool>,
         answered: Arc<AtomicU64>,
     ) -> std::io::Result<Self> {
         let client = |number: usize| {

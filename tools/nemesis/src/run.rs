@@ -87,7 +87,7 @@ impl Run<'_> {
             Workers::start(seed, &cluster.doors(), transactions.clock(), self.options.flushes)?;
         let mut tally = Tally::default();
         let storm =
-            self.storm(cluster, &mut governor, (&clients, &transactions, &workers), &mut tally);
+            self.storm(cluster, &mut governor, &clients, &transactions, &workers, &mut tally);
         let ended = storm.and_then(|lasted| Ok((lasted, governor.finish(cluster, self.pace)?)));
         let (lasted, map) = match ended {
             Ok(ended) => ended,
@@ -126,7 +126,9 @@ impl Run<'_> {
         &self,
         cluster: &mut Cluster,
         governor: &mut Governor,
-        (clients, transactions, workers): (&Clients, &Transactions, &Workers),
+        clients: &Clients,
+        transactions: &Transactions,
+        workers: &Workers,
         tally: &mut Tally,
     ) -> Result<Duration, Trouble> {
         let Options { shape, seed, duration, faults_max, .. } = self.options;

@@ -107,7 +107,8 @@ fn ended() -> Failure {
 pub(crate) fn run_all(
     seeds: std::ops::Range<u64>,
     jobs: usize,
-    (limits, twice): (&Limits, bool),
+    limits: &Limits,
+    twice: bool,
     more: &(dyn Fn() -> bool + Sync),
     tell: &mut dyn FnMut(Report),
 ) -> io::Result<()> {

@@ -87,7 +87,7 @@ fn many(
     let mut summary = Summary::new();
     let mut told = begun;
     let limits = arguments.limits();
-    crew::run_all(seeds, arguments.jobs(), (&limits, !arguments.once), more, &mut |report| {
+    crew::run_all(seeds, arguments.jobs(), &limits, !arguments.once, more, &mut |report| {
         summary.add(&report);
         if report.failure.is_some() {
             // Each kind of failure is made small once.

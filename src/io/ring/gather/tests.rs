@@ -19,7 +19,7 @@ fn run(clients: usize, round_time: u64, mut pause: impl FnMut(usize, Time) -> u6
     while now < Time(2_000_000) {
         let mut served = Vec::new();
         for client in (0..clients).filter(|&client| asks[client] == now) {
-            if !gather.hold(now, (client, &mut habits[client]), b"SET") {
+            if !gather.hold(now, client, &mut habits[client], b"SET") {
                 served.push(client);
             }
         }

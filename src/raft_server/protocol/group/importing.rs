@@ -82,7 +82,7 @@ impl Importing {
 
     fn write_logs(&self, context: &mut Context, desk: &mut Desk, preamble: &Preamble) {
         for log in self.header.charter.logs(desk.id) {
-            context.journal.begin_log(log, (TERM, INDEX), None);
+            context.journal.begin_log(log, TERM, INDEX, None);
         }
         let (mut index, mut timestamp) = (INDEX, preamble.time);
         for (time, payload) in &preamble.entries {

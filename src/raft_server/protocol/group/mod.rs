@@ -467,7 +467,7 @@ impl Group {
     /// began empty.
     fn enrol(&mut self, context: &mut Context, machine: Rc<dyn Machine>, enrolment: Enrolment) {
         for log in enrolment.header.charter.logs(self.desk.id) {
-            context.journal.begin_log(log, (Term::ZERO, Index::ZERO), Some(enrolment.doubt));
+            context.journal.begin_log(log, Term::ZERO, Index::ZERO, Some(enrolment.doubt));
         }
         self.desk.flush(context);
         self.stage = Stage::Enrolling { machine, enrolment: Box::new(enrolment) };

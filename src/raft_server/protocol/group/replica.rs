@@ -188,7 +188,7 @@ impl Replica {
                 }
             }
             Word::Offer { lane, place, merged } => {
-                self.consider_offer(context, desk, from, (lane, place), merged);
+                self.consider_offer(context, desk, from, lane, place, merged);
             }
             Word::Fetch { transfer, sequence } => {
                 self.serve_fetch(context, from, transfer, sequence);

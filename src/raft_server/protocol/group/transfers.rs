@@ -37,7 +37,8 @@ impl Replica {
         context: &mut Context,
         desk: &mut Desk,
         from: NodeId,
-        (lane, place): (u16, Index),
+        lane: u16,
+        place: Index,
         merged: Index,
     ) {
         let at = usize::from(lane);

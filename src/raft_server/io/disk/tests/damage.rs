@@ -68,14 +68,13 @@ fn a_segment_that_is_missing_truncated_or_blank() {
 
 #[test]
 fn the_newest_segment_missing_after_a_crash() {
-    let directory = temporary();
-    run(async {
-        let storage = open(directory.path()).await;
+    in_directory(async |path| {
+        let storage = open(path).await;
         write(&storage, GROUP, [RESET]).await;
         write(&storage, GROUP, (1..=5).map(|index| entry(1, index, 15_000))).await;
         drop(storage);
-        fs::remove_file(directory.path().join("segment-1.log")).unwrap();
-        assert_damaged(try_open(directory.path()).await, "segment-1.log");
+        fs::remove_file(path.join("segment-1.log")).unwrap();
+        assert_damaged(try_open(path).await, "segment-1.log");
     });
 }
 

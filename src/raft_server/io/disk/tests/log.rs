@@ -45,15 +45,14 @@ fn a_torn_write_leaves_a_prefix_of_its_records() {
     // No two of the large entries share a batch.
     records.extend([entry(1, 1, 16_250), Record::Remove, RESET, entry(2, 1, 9_000)]);
     records.push(entry(2, 2, 9_000));
-    let directory = temporary();
-    run(async {
+    in_directory(async |path| {
         let mut images = Vec::new();
         for part in [&records[..durable], &records[durable..]] {
             let options = Options { segment_bytes: 68 << 10, ..SMALL };
-            let storage = DiskStorage::open_with(directory.path(), NODE, options).await.unwrap();
+            let storage = DiskStorage::open_with(path, NODE, options).await.unwrap();
             write(&storage, GROUP, part.to_vec()).await;
             close(storage).await;
-            images.push(image(directory.path()));
+            images.push(image(path));
         }
         let (mut kept, mut states) = (durable, 0);
         let written = &images[1]["segment-0.log"];
@@ -79,13 +78,12 @@ fn a_torn_write_leaves_a_prefix_of_its_records() {
 
 #[test]
 fn a_dropped_write_is_finished_before_the_storage_closes() {
-    let directory = temporary();
-    run(async {
-        let storage = open(directory.path()).await;
+    in_directory(async |path| {
+        let storage = open(path).await;
         let records = vec![(GROUP, RESET), (GROUP, entry(1, 1, 9))];
         assert!(poll_once(storage.write(records)).await.is_none());
         close(storage).await;
-        let storage = open(directory.path()).await;
+        let storage = open(path).await;
         assert_eq!(read(&storage, GROUP).await, replay([RESET, entry(1, 1, 9)]));
         close(storage).await;
     });
@@ -117,11 +115,10 @@ fn a_thousand_quiet_logs_do_not_keep_the_segments_of_a_busy_one() {
 
 #[test]
 fn removed_logs_take_no_room_for_ever() {
-    let directory = temporary();
-    run(async {
+    in_directory(async |path| {
         // A segment's preamble has room for fewer than 800 logs.
         for life in 0..2 {
-            let storage = open(directory.path()).await;
+            let storage = open(path).await;
             for round in life * 15..(life + 1) * 15 {
                 let logs = (round * 100..(round + 1) * 100).map(GroupId);
                 storage.write(logs.clone().map(|log| (log, RESET)).collect()).await.unwrap();
@@ -142,33 +139,31 @@ async fn grow(storage: &DiskStorage, path: &Path) {
 
 #[test]
 fn an_idle_log_gives_its_spares_back() {
-    let directory = temporary();
-    run(async {
-        let storage = open(directory.path()).await;
-        grow(&storage, directory.path()).await;
+    in_directory(async |path| {
+        let storage = open(path).await;
+        grow(&storage, path).await;
         close(storage).await;
         // No closing batch is due when the trim comes.
-        let storage = open(directory.path()).await;
+        let storage = open(path).await;
         write(&storage, GROUP, [Record::Trim(Index(100))]).await;
         close(storage).await;
-        assert!(count_segments(directory.path()) <= 6, "{:?}", names(directory.path()));
-        close(open(directory.path()).await).await;
+        assert!(count_segments(path) <= 6, "{:?}", names(path));
+        close(open(path).await).await;
     });
 }
 
 #[test]
 fn a_busy_log_gives_back_the_spares_that_it_does_not_need() {
-    let directory = temporary();
-    run(async {
-        let storage = open(directory.path()).await;
-        grow(&storage, directory.path()).await;
+    in_directory(async |path| {
+        let storage = open(path).await;
+        grow(&storage, path).await;
         for index in 101..500 {
             write(&storage, GROUP, [entry(1, index, 15_000), Record::Trim(Index(index))]).await;
         }
         drop(storage);
         // The lock is free once the files are removed.
-        let storage = open(directory.path()).await;
-        assert!(count_segments(directory.path()) <= 8, "{:?}", names(directory.path()));
+        let storage = open(path).await;
+        assert!(count_segments(path) <= 8, "{:?}", names(path));
         close(storage).await;
     });
 }

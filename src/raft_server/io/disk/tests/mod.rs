@@ -48,6 +48,11 @@ fn temporary() -> TempDir {
     tempfile::tempdir().expect("a directory")
 }
 
+/// Runs `test` in a new temporary directory.
+fn in_directory(test: impl AsyncFnOnce(&Path)) {
+    run(test(temporary().path()));
+}
+
 async fn try_open(path: &Path) -> Result<DiskStorage, StorageError> {
     DiskStorage::open_with(path, NODE, SMALL).await
 }

@@ -63,12 +63,11 @@ fn what_is_dropped_leaves_the_old_snapshot_and_no_file_or_descriptor() {
 
 #[test]
 fn a_writer_that_outlives_its_storage_cannot_commit() {
-    let directory = temporary();
-    run(async {
-        let storage = open(directory.path()).await;
+    in_directory(async |path| {
+        let storage = open(path).await;
         let writer = storage.create_snapshot(GROUP).await.unwrap();
         close(storage).await;
-        let storage = open(directory.path()).await;
+        let storage = open(path).await;
         writer.commit().await.unwrap_err();
         assert_eq!(load(&storage, GROUP).await, None);
         close(storage).await;

@@ -8,6 +8,7 @@ use crate::protocol::context::Context;
 use crate::protocol::frame::Description;
 use crate::protocol::roster::Change;
 
+#[derive(Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they change independently")]
 pub(crate) struct Steering {
     /// Whether every lane has the roster's members and no others. Nothing need be looked at until that changes.
@@ -38,16 +39,7 @@ pub(crate) struct Waiter {
 
 impl Steering {
     pub(crate) fn new(context: &Context) -> Self {
-        Self {
-            is_settled: false,
-            told: None,
-            was_listed: false,
-            is_removed: false,
-            has_doubts: false,
-            ask_at: context.after_timeouts(1),
-            enlighten_at: context.now,
-            waiters: Vec::new(),
-        }
+        Self { ask_at: context.after_timeouts(1), enlighten_at: context.now, ..Self::default() }
     }
 
     pub(crate) fn unsettle(&mut self) {

@@ -16,8 +16,6 @@ use sunstar_tls::Stream;
 use sunstar_wire::frame::{PROTOCOL_VERSION, Scan, scan};
 use sunstar_wire::handshake::{PeerHello, PeerHelloReply};
 
-use super::options::Protocol;
-
 /// How long the nodes may take before their ports are in doubt.
 pub const DOUBT_AFTER: Micros = Micros::from_secs(1);
 
@@ -47,15 +45,15 @@ pub fn target(text: &str) -> Result<String, String> {
     }
 }
 
-/// Says what each address is, if all of them certainly speak something other than `wanted`.
-pub fn describe_wrong(addresses: &[String], wanted: Protocol, access: &Access) -> Option<String> {
-    let describe =
-        |address: &String| Some(format!("{address} is {}", other_port(address, wanted, access)?));
+/// Says what each address is, if all of them certainly lack the wanted protocol: Redis or native.
+pub fn describe_wrong(addresses: &[String], wants_redis: bool, access: &Access) -> Option<String> {
+    let describe = |address: &String| {
+        Some(format!("{address} is {}", other_port(address, wants_redis, access)?))
+    };
     Some(addresses.iter().map(describe).collect::<Option<Vec<_>>>()?.join(", "))
 }
 
-fn other_port(address: &str, wanted: Protocol, access: &Access) -> Option<&'static str> {
-    let wants_redis = wanted != Protocol::Native;
+fn other_port(address: &str, wants_redis: bool, access: &Access) -> Option<&'static str> {
     match first_bytes(address, access).as_ref() {
         Ok(b"HTTP") => Some("an admin or other HTTP port"),
         Ok([b'-', code @ ..]) if code.iter().all(u8::is_ascii_uppercase) => {
