@@ -17,11 +17,6 @@ pub(super) fn command(words: &[&str]) -> String {
     format!("*{}\r\n", words.len()) + &words.iter().map(|word| bulk(word)).collect::<String>()
 }
 
-fn start() -> (Door, ConnectionId) {
-    let (door, client) = Door::with_client();
-    (door, client)
-}
-
 impl Door {
     /// The same as `say`, as a socket would bring it.
     fn say_in_pieces(&mut self, client: ConnectionId, text: &str) -> String {
@@ -38,7 +33,7 @@ impl Door {
 /// What is too large is read to its end, however it comes, and the next command is found.
 #[test]
 fn a_value_above_the_limit_is_refused_and_the_connection_goes_on() {
-    let (mut door, client) = start();
+    let (mut door, client) = Door::with_client();
     assert_eq!(door.say(client, "CONFIG SET proto-max-bulk-len 1mb\r\n"), "+OK\r\n");
     let set = command(&["SET", "k", &"x".repeat(MIB + 1)]);
     let heard = door.say(client, &format!("INCR n\r\n{set}INCR n\r\n"));
@@ -55,7 +50,7 @@ fn a_value_above_the_limit_is_refused_and_the_connection_goes_on() {
 
 #[test]
 fn a_length_is_refused_before_its_bytes_come() {
-    let (mut door, client) = start();
+    let (mut door, client) = Door::with_client();
     assert_eq!(door.say(client, "*2\r\n$4\r\nECHO\r\n$536870913\r\n"), VALUE_REFUSED);
     let other = door.connect(2);
     assert_eq!(door.say(other, "*2\r\n$4\r\nECHO\r\n$500000000\r\nabc"), "");
@@ -68,7 +63,7 @@ fn a_length_is_refused_before_its_bytes_come() {
 
 #[test]
 fn a_command_or_transaction_above_the_limit_is_refused() {
-    let (mut door, client) = start();
+    let (mut door, client) = Door::with_client();
     assert_eq!(door.say(client, "CONFIG SET client-query-buffer-limit 2mb\r\n"), "+OK\r\n");
     let value = "x".repeat(1_000_000);
     let push = command(&["RPUSH", "k", &value, &value, &value]) + "PING\r\n";
@@ -85,7 +80,7 @@ fn a_command_or_transaction_above_the_limit_is_refused() {
 
 #[test]
 fn of_two_commands_that_outgrow_the_budget_one_is_refused() {
-    let (mut door, one) = start();
+    let (mut door, one) = Door::with_client();
     let other = door.connect(2);
     door.leave_room(5 * MIB);
     let text = "x".repeat(3 * MIB);
@@ -103,7 +98,7 @@ fn of_two_commands_that_outgrow_the_budget_one_is_refused() {
 #[test]
 fn a_client_that_stops_within_a_long_command_is_closed_once_another_needs_the_room() {
     for is_wanted_elsewhere in [false, true] {
-        let (mut door, stalled) = start();
+        let (mut door, stalled) = Door::with_client();
         let other = door.connect(2);
         let pass = |door: &mut Door, seconds| {
             door.now = door.now + Micros::from_secs(seconds);
@@ -128,7 +123,7 @@ fn a_client_that_stops_within_a_long_command_is_closed_once_another_needs_the_ro
 
 #[test]
 fn the_limits_are_settings_with_the_range_and_words_of_redis() {
-    let (mut door, client) = start();
+    let (mut door, client) = Door::with_client();
     let heard = door.say(client, "CONFIG GET proto-max-bulk-len client-query-buffer-limit\r\n");
     assert!(heard.contains("\n536870912\r") && heard.contains("\n1073741824\r"), "{heard}");
     for (value, words) in
@@ -141,7 +136,7 @@ fn the_limits_are_settings_with_the_range_and_words_of_redis() {
 
 #[test]
 fn before_the_upgrade_the_earlier_limits_hold() {
-    let (mut door, client) = start();
+    let (mut door, client) = Door::with_client();
     door.gateway.see_version(ClusterVersion::THIRD);
     assert_eq!(door.say(client, &command(&["SET", "k", &"x".repeat(MIB + 1)])), VALUE_REFUSED);
     let heard = door.say(client, "SET '' v\r\n");
@@ -150,7 +145,7 @@ fn before_the_upgrade_the_earlier_limits_hold() {
 
 #[test]
 fn commands_that_carry_no_data_take_no_long_arguments() {
-    let (mut door, client) = start();
+    let (mut door, client) = Door::with_client();
     let long = "x".repeat(MIB + 1);
     for (words, error) in [
         (["CLIENT", "SETNAME", &long], "-ERR the arguments are too long"),
@@ -164,7 +159,7 @@ fn commands_that_carry_no_data_take_no_long_arguments() {
 
 #[test]
 fn a_long_reply_leaves_in_parts_as_the_client_takes_them() {
-    let (mut door, client) = start();
+    let (mut door, client) = Door::with_client();
     let text = "0123456789".repeat(MIB / 2);
     door.gateway.received(
         client,
@@ -187,7 +182,7 @@ fn a_long_reply_leaves_in_parts_as_the_client_takes_them() {
 
 #[test]
 fn monitors_and_the_slow_log_are_told_the_beginning_of_a_long_command() {
-    let (mut door, client) = start();
+    let (mut door, client) = Door::with_client();
     let monitor = door.connect(2);
     door.say(monitor, "CONFIG SET slowlog-log-slower-than 0\r\nMONITOR\r\n");
     door.say(client, &command(&["ECHO", &"x".repeat(3 * MIB)]));
