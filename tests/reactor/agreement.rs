@@ -3,29 +3,25 @@
 //! The wrong state comes from a snapshot that is right in form: what memory that changed by itself, or a
 //! bug, would have left.
 
-use sunstar::base::{GroupId, NodeId};
+use sunstar::base::NodeId;
 use sunstar::reactor::GroupStatus;
 use sunstar::wire::client::{OperationKind, Outcome};
 
 use super::client::{Client, key_of};
-use super::cluster::Cluster;
+use super::cluster::{Cluster, G1};
 
-const G1: GroupId = GroupId(1);
 const SEGMENT_BYTES: usize = 4 << 20;
 const ROUNDS: usize = 5_000;
 
 /// Three nodes with a group and some keys in it, and a client; each node has a snapshot.
 fn started(seed: u64) -> (Cluster, Client, String) {
     let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, seed);
-    cluster.run_until(ROUNDS, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
-    let mut client = Client::open(&mut cluster, 1, G1);
-    let key = key_of(&cluster, G1, "k");
+    cluster.await_led(ROUNDS, 1);
+    let (mut client, key) = Client::with_key(&mut cluster, G1);
     client.append_times(&mut cluster, &key, 10, b"x");
     // More than is worth writing again: with no segment to spare, each takes a snapshot at once.
     let (bulk, value) = (key_of(&cluster, G1, "bulk"), vec![b'b'; 900 << 10]);
-    for _ in 0..8 {
-        client.write(&mut cluster, OperationKind::Put, &bulk, &value);
-    }
+    client.put_times(&mut cluster, &bulk, 8, &value);
     cluster.live_segments_max = 0;
     for id in cluster.ids() {
         cluster.restart(id);
@@ -59,6 +55,16 @@ fn damage(cluster: &mut Cluster, id: NodeId) {
     cluster.crash(id);
     cluster.forge_snapshot(id, G1);
     cluster.start(id);
+}
+
+/// Gets a follower quarantined while its disk is too full for a repair. Returns the follower.
+fn quarantine_with_full_disk(cluster: &mut Cluster) -> NodeId {
+    let victim = follower(cluster);
+    cluster.full.insert(victim);
+    cluster.crowded = true;
+    damage(cluster, victim);
+    cluster.run_until(ROUNDS, |cluster| is_quarantined(cluster, victim));
+    victim
 }
 
 #[test]
@@ -126,13 +132,7 @@ fn a_replica_is_healed_under_load() {
 #[test]
 fn a_replica_that_cannot_be_healed_asks_less_and_less_often() {
     let (mut cluster, mut client, key) = started(6);
-    let victim = follower(&cluster);
-    cluster.crash(victim);
-    cluster.forge_snapshot(victim, G1);
-    cluster.full.insert(victim);
-    cluster.crowded = true;
-    cluster.start(victim);
-    cluster.run_until(ROUNDS, |cluster| is_quarantined(cluster, victim));
+    let victim = quarantine_with_full_disk(&mut cluster);
     cluster.run_rounds(30_000);
     let attempts = status(&cluster, victim).heal_attempts;
     assert!((5..12).contains(&attempts), "{attempts} in 300 election timeouts");
@@ -146,13 +146,9 @@ fn a_replica_that_cannot_be_healed_asks_less_and_less_often() {
 fn a_leader_with_another_state_stops_leading() {
     let (mut cluster, mut client, key) = started(4);
     let leader = cluster.leader(G1).expect("started");
-    for id in cluster.ids() {
-        cluster.crash(id);
-    }
+    cluster.crash_each(cluster.ids());
     cluster.forge_snapshot(leader, G1);
-    for id in 1..=3 {
-        cluster.start(NodeId(id));
-    }
+    cluster.start_stopped();
     cluster.run_until(ROUNDS, |cluster| is_quarantined(cluster, leader));
     cluster.run_until(ROUNDS, |cluster| cluster.leader(G1).is_some_and(|now| now != leader));
     cluster.run_until(ROUNDS, |cluster| !is_quarantined(cluster, leader));
@@ -165,7 +161,7 @@ fn a_leader_with_another_state_stops_leading() {
 fn two_that_differ_wait_for_the_third() {
     let (mut cluster, _, _) = started(5);
     let leader = cluster.leader(G1).expect("started");
-    let others: Vec<NodeId> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
+    let others = cluster.others(leader);
     let [victim, absent] = others[..] else { panic!("three nodes") };
     cluster.crash(absent);
     damage(&mut cluster, victim);
@@ -183,13 +179,7 @@ fn quarantined_and_ahead(
     (cluster, client, key): &mut (Cluster, Client, String),
     writes: usize,
 ) -> [NodeId; 3] {
-    let victim = follower(cluster);
-    cluster.crash(victim);
-    cluster.forge_snapshot(victim, G1);
-    cluster.full.insert(victim);
-    cluster.crowded = true;
-    cluster.start(victim);
-    cluster.run_until(ROUNDS, |cluster| is_quarantined(cluster, victim));
+    let victim = quarantine_with_full_disk(cluster);
     let leader = cluster.leader(G1).expect("undisturbed");
     let other = cluster.ids().into_iter().find(|id| ![leader, victim].contains(id));
     let other = other.expect("three nodes");
@@ -225,10 +215,7 @@ fn a_quarantined_replica_with_the_newest_log_ends_the_doubt_of_another() {
     cluster.crash(leader);
     cluster.forget(leader);
     cluster.start(leader);
-    for _ in 0..1_000 {
-        cluster.round();
-        assert_eq!(cluster.leader(G1), None, "a replica in doubt makes no majority");
-    }
+    cluster.assert_leaderless(1_000, G1, "a replica in doubt makes no majority");
     cluster.start(other);
     // The blank one needs a snapshot, and must not get the quarantined one's.
     cluster.run_until(ROUNDS, |cluster| cluster.leader(G1) == Some(other));

@@ -1,17 +1,14 @@
 //! Batches that happen all or not at all, through whole reactors.
 
-use sunstar::base::{GroupId, Sequence};
+use sunstar::base::Sequence;
 use sunstar::wire::client::{
     Answer, EXPECT_ABSENT, Operation, OperationKind, RequestBuilder, Status,
 };
 
 use super::client::{Client, key_of};
-use super::cluster::Cluster;
+use super::cluster::{Cluster, G1, G2};
 
 use OperationKind::{Append, Compare, Delete, Increment, Put};
-
-const G1: GroupId = GroupId(1);
-const G2: GroupId = GroupId(2);
 
 /// One command: kind, key, value; a compare expects the value, or nothing where that is empty.
 type Part<'a> = (OperationKind, &'a str, &'a [u8]);
@@ -57,7 +54,7 @@ fn rows(client: &mut Client, cluster: &mut Cluster, parts: &[Part<'_>]) -> Vec<A
 #[test]
 fn a_batch_happens_whole_or_not_at_all_and_a_retry_says_the_same() {
     let mut cluster = Cluster::new(3, 2, 256 << 10, 5);
-    cluster.run_until(2_000, |cluster| cluster.leader(G1).is_some());
+    cluster.await_leader(2_000, G1);
     let mut client = Client::open(&mut cluster, 1, G1);
     let tag = key_of(&cluster, G1, "tag");
     let [text, sum, absent] = ["text", "sum", "absent"].map(|name| format!("{{{tag}}}{name}"));

@@ -8,12 +8,7 @@ use sunstar::wire::backup::{BackupStep, IMAGE_LIFETIME};
 use sunstar_backup::{BackupError, Host, Question, Replica};
 
 use self::world::World;
-
-fn seeds() -> std::ops::Range<u64> {
-    let range = std::env::var("SUNSTAR_BACKUPS").unwrap_or_else(|_| "0..2".to_owned());
-    let (first, last) = range.split_once("..").expect("SUNSTAR_BACKUPS is FIRST..LAST");
-    first.parse().expect("a seed")..last.parse().expect("a seed")
-}
+use super::cluster::seeds;
 
 /// Takes cuts amid faults and changes of the map, and one more after the faults.
 fn storm(mut world: World) -> Result<(), String> {
@@ -35,7 +30,7 @@ fn storm(mut world: World) -> Result<(), String> {
 
 #[test]
 fn every_cut_is_one_moment_of_the_clients_history() {
-    for seed in seeds() {
+    for seed in seeds("SUNSTAR_BACKUPS", 0..2) {
         println!("seed {seed}");
         assert_eq!(storm(World::new(seed)), Ok(()), "seed {seed}");
     }

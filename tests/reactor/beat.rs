@@ -1,9 +1,9 @@
 //! A leader that is short of CPU time begins its rounds on a beat.
 
 use sunstar::base::{GroupId, Micros};
-use sunstar::wire::client::{OperationKind, Outcome, RequestBuilder};
+use sunstar::wire::client::{OperationKind, Outcome};
 
-use super::client::{Client, key_of, reply_of};
+use super::client::{Client, read_frame, reply_of};
 use super::cluster::Cluster;
 
 const GROUP: GroupId = GroupId(1);
@@ -14,15 +14,11 @@ const REQUESTS: u64 = 200;
 fn rounds(cpu_wait: Micros, writes: bool) -> u64 {
     let mut cluster = Cluster::new(3, 1, 1 << 20, 81);
     cluster.run_until(4_000, |cluster| cluster.sleeps());
-    let (mut client, key) = (Client::open(&mut cluster, 1, GROUP), key_of(&cluster, GROUP, "k"));
-    client.write(&mut cluster, OperationKind::Put, &key, b"v");
+    let (mut client, key) = Client::with_key(&mut cluster, GROUP);
+    client.put(&mut cluster, &key, b"v");
     let leader = cluster.leader(GROUP).expect("it has just written");
-    cluster.nodes.get_mut(&leader).expect("it runs").reactor.note_cpu_wait(cpu_wait);
-    let read = |request, out: &mut Vec<u8>| {
-        let mut builder = RequestBuilder::new();
-        builder.push_get(key.as_bytes());
-        builder.encode_read(request, GROUP, out);
-    };
+    cluster.reactor_mut(leader).note_cpu_wait(cpu_wait);
+    let read = read_frame(GROUP, &key);
     let (mut open, mut rounds) = (Vec::new(), 0);
     // The last request has a beat and a round trip to be answered, and no later one to wake its group. A heartbeat takes longer.
     for k in 0..REQUESTS + 7 {

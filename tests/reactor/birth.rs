@@ -2,20 +2,15 @@
 
 use sunstar::base::{ConnectionId, GroupId, NodeId, SLOT_COUNT, Slot, SlotSet};
 use sunstar::placement::META;
-use sunstar::reactor::{GroupOperation, GroupReason, PlacementOperation};
+use sunstar::reactor::{GroupReason, PlacementOperation};
 use sunstar::wire::client::encode_map_request;
 use sunstar::wire::frame::scan_trusted;
 use sunstar::wire::map::{ClusterView, parse_map_reply};
 use sunstar_testbed::extent;
 
-use super::cluster::{Cluster, Faults, for_each_frame};
+use super::cluster::{Cluster, Faults, G1, G2, N1, N2, N3, for_each_frame};
 use super::replacement::{let_in, replace_in};
 
-const G1: GroupId = GroupId(1);
-const G2: GroupId = GroupId(2);
-const N1: NodeId = NodeId(1);
-const N2: NodeId = NodeId(2);
-const N3: NodeId = NodeId(3);
 const SEGMENT_BYTES: usize = 128 << 10;
 const JOIN: PlacementOperation = PlacementOperation::Join { groups: 1, lanes: 1 };
 
@@ -42,8 +37,7 @@ fn replace_everywhere(cluster: &mut Cluster, asked: NodeId, node: NodeId, groups
     let_in(cluster, node);
     for &group in groups {
         cluster.run_until(5_000, |cluster| {
-            let members = cluster.administer(asked, group, GroupOperation::Members {});
-            let members = members.and_then(Result::ok);
+            let members = cluster.members(asked, group);
             members.is_some_and(|members| members.voters.contains(&node)) && cluster.is_settled()
         });
     }

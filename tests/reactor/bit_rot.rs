@@ -1,7 +1,7 @@
 //! Bit rot: one bit of what a stopped node has on its disk, where it is likely to matter.
 
 use sunstar::base::GroupId;
-use sunstar::wal::{BatchView, LogView, SegmentId, SegmentView};
+use sunstar::wal::{BatchView, SegmentId};
 
 use super::disk::Disk;
 
@@ -34,10 +34,7 @@ impl BitRot {
             let place = Target::Snapshot(group, random.usize(0..file.len()));
             return Some(Self { place, mask, refusable: false });
         }
-        let mut view = LogView::default();
-        for (&segment, bytes) in &disk.log.files {
-            view.push(SegmentView::of(segment, bytes));
-        }
+        let view = disk.log_view();
         let mut batches: Vec<_> = view.batches().collect();
         batches.sort_by_key(|(_, batch)| batch.number);
         let (segment, at) = match random.u32(0..10) {

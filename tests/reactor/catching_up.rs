@@ -2,7 +2,7 @@
 
 use sunstar::base::{GroupId, Micros};
 use sunstar::kv::Limits;
-use sunstar::wire::client::{OperationKind, Outcome};
+use sunstar::wire::client::Outcome;
 
 use super::client::{Client, key_of};
 use super::cluster::Cluster;
@@ -11,16 +11,14 @@ use super::front_door::Door;
 #[test]
 fn a_restarted_replica_is_behind_until_it_has_its_log_and_what_it_missed() {
     let (mut cluster, group) = (Cluster::new(3, 1, 32 << 20, 7), GroupId(1));
-    cluster.run_until(4_000, |cluster| cluster.leader(group).is_some());
-    let leader = cluster.leader(group).expect("elected");
-    let node = cluster.ids().into_iter().find(|&node| node != leader).expect("a follower");
-    let mut client = Client::open(&mut cluster, 1, group);
-    let key = key_of(&cluster, group, "k");
+    cluster.await_leader(4_000, group);
+    let (leader, node) = cluster.leader_and_follower(group);
+    let (mut client, key) = Client::with_key(&mut cluster, group);
     for number in 0..24 {
         if number == 8 {
             cluster.crash(node);
         }
-        client.write(&mut cluster, OperationKind::Put, &key, &vec![number; 256 << 10]);
+        client.put(&mut cluster, &key, &vec![number; 256 << 10]);
     }
     let replica = |cluster: &Cluster, node| {
         cluster.replicas(node).into_iter().find(|it| it.group == group).expect("it has one")
@@ -47,7 +45,7 @@ fn a_replica_that_applies_its_log_is_given_neither_the_leadership_nor_reads() {
     }
     door.crash(node);
     let cluster = &mut door.cluster;
-    cluster.run_until(4_000, |cluster| cluster.leader(group).is_some());
+    cluster.await_leader(4_000, group);
     cluster.start(node);
     assert_eq!(Client::reader(9, group).read(cluster, node, &key).outcome, Outcome::NotLeader);
     let (began, steady) = (cluster.now, Micros::from_secs(1));

@@ -14,6 +14,7 @@ const ROUNDS: usize = 2_000;
 /// A reply, owned.
 #[derive(Clone, Debug)]
 pub(crate) struct Reply {
+    pub(crate) request: u64,
     pub(crate) outcome: Outcome,
     pub(crate) leader: NodeId,
     pub(crate) session: SessionId,
@@ -68,6 +69,45 @@ impl Client {
         panic!("{key} is put off again and again");
     }
 
+    /// Opens a session in `group` as client 1, and picks a key that the group owns.
+    pub(crate) fn with_key(cluster: &mut Cluster, group: GroupId) -> (Self, String) {
+        (Self::open(cluster, 1, group), key_of(cluster, group, "k"))
+    }
+
+    /// Sends a write with the next sequence number to `node`, without waiting for the reply.
+    pub(crate) fn send_write(
+        &mut self,
+        cluster: &mut Cluster,
+        node: NodeId,
+        kind: OperationKind,
+        key: &str,
+        value: &[u8],
+    ) -> ConnectionId {
+        self.sequence += 1;
+        self.send(cluster, node, &self.frame(kind, key, value))
+    }
+
+    pub(crate) fn send_put(
+        &mut self,
+        cluster: &mut Cluster,
+        node: NodeId,
+        key: &str,
+        value: &[u8],
+    ) -> ConnectionId {
+        self.send_write(cluster, node, OperationKind::Put, key, value)
+    }
+
+    pub(crate) fn put(&mut self, cluster: &mut Cluster, key: &str, value: &[u8]) -> Answer {
+        self.write(cluster, OperationKind::Put, key, value)
+    }
+
+    /// Sets `key` to `value` in `n` separate writes.
+    pub(crate) fn put_times(&mut self, cluster: &mut Cluster, key: &str, n: usize, value: &[u8]) {
+        for _ in 0..n {
+            self.put(cluster, key, value);
+        }
+    }
+
     /// Appends `value` to `key` in `count` separate writes.
     pub(crate) fn append_times(
         &mut self,
@@ -114,22 +154,14 @@ impl Client {
 
     /// A linearizable read by `node`.
     pub(crate) fn read(&mut self, cluster: &mut Cluster, node: NodeId, key: &str) -> Reply {
-        let mut builder = RequestBuilder::new();
-        builder.push_get(key.as_bytes());
-        self.requests += 1;
-        let mut bytes = Vec::new();
-        builder.encode_read(self.requests, self.group, &mut bytes);
-        let connection = self.connect();
-        cluster.send(node, connection, bytes);
+        let connection = self.send(cluster, node, &read_frame(self.group, key));
         Self::answer(cluster, connection, ROUNDS).expect("a read is answered")
     }
 
     /// Reads at the leader until a leader answers.
     pub(crate) fn get(&mut self, cluster: &mut Cluster, key: &str) -> Option<Vec<u8>> {
         loop {
-            let group = self.group;
-            cluster.run_until(ROUNDS, |cluster| cluster.leader(group).is_some());
-            let leader = cluster.leader(group).expect("waited for above");
+            let leader = cluster.await_leader(ROUNDS, self.group);
             let reply = self.read(cluster, leader, key);
             if reply.outcome == Outcome::Ok {
                 let (answer, value) = &reply.answers[0];
@@ -179,9 +211,7 @@ impl Client {
         frame: impl Fn(u64, &mut Vec<u8>),
     ) -> Reply {
         for _ in 0..100 {
-            let group = self.group;
-            cluster.run_until(ROUNDS, |cluster| cluster.leader(group).is_some());
-            let leader = cluster.leader(group).expect("waited for above");
+            let leader = cluster.await_leader(ROUNDS, self.group);
             let connection = self.send(cluster, leader, &frame);
             match Self::answer(cluster, connection, ROUNDS) {
                 Some(reply) if reply.outcome == Outcome::Ok => return reply,
@@ -189,6 +219,15 @@ impl Client {
             }
         }
         panic!("no leader applied it");
+    }
+
+    /// Demands that all nodes read the same.
+    pub(crate) fn assert_reads(&mut self, cluster: &mut Cluster, key: &str, value: &[u8]) {
+        for node in cluster.ids() {
+            let reply = self.read(cluster, node, key);
+            assert_eq!(reply.outcome, Outcome::Ok, "{node}");
+            assert_eq!(reply.answers[0].1, value, "{node}");
+        }
     }
 }
 
@@ -207,6 +246,7 @@ pub(crate) fn reply_of(bytes: &[u8]) -> Reply {
         let frame = sunstar::wire::frame::scan_trusted(frame).expect("a whole frame");
         let view = parse_reply(&frame).expect("a reply");
         reply = Some(Reply {
+            request: view.head.request,
             outcome: view.head.outcome,
             leader: view.head.leader,
             session: view.head.session,
@@ -214,4 +254,11 @@ pub(crate) fn reply_of(bytes: &[u8]) -> Reply {
         });
     });
     reply.expect("one frame at least")
+}
+
+/// Returns an encoder for a read of `key`, which takes the request number.
+pub(crate) fn read_frame(group: GroupId, key: &str) -> impl Fn(u64, &mut Vec<u8>) + use<> {
+    let mut builder = RequestBuilder::new();
+    builder.push_get(key.as_bytes());
+    move |request, out| builder.encode_read(request, group, out)
 }

@@ -5,28 +5,19 @@ use sunstar::reactor::{Input, PlacementOperation};
 use sunstar::wire::peer::{AppendHead, PeerBatchBuilder, PeerEntry};
 
 use super::client::{Client, key_of};
-use super::cluster::Cluster;
+use super::cluster::{Cluster, G1};
 use super::expiry::{call, started};
 
-const G1: GroupId = GroupId(1);
 const ROUNDS: usize = 20_000;
 const DAY: i64 = 86_400_000_000;
-
-fn rounds(cluster: &mut Cluster, count: usize) {
-    cluster.run_rounds(count);
-}
-
-fn is_calm(cluster: &mut Cluster) -> bool {
-    cluster.leader(G1).is_some() && cluster.is_settled()
-}
 
 /// Demands that keys live as long as they are to, within a tenth of a second.
 fn assert_time_passes(cluster: &mut Cluster, client: &mut Client) {
     let key = key_of(cluster, G1, "short-lived");
     call(cluster, client, &["SET", &key, "v", "PX", "500"]);
-    rounds(cluster, 400);
+    cluster.run_rounds(400);
     assert!(client.get(cluster, &key).is_some(), "after 400 of 500 ms");
-    rounds(cluster, 200);
+    cluster.run_rounds(200);
     assert_eq!(client.get(cluster, &key), None, "after 600 of 500 ms");
 }
 
@@ -34,10 +25,10 @@ fn assert_time_passes(cluster: &mut Cluster, client: &mut Client) {
 fn restart_leader(cluster: &mut Cluster, ahead: i64) {
     let leader = cluster.leader(G1).expect("undisturbed");
     cluster.crash(leader);
-    rounds(cluster, 300);
+    cluster.run_rounds(300);
     cluster.wall_ahead.insert(leader, ahead);
     cluster.start(leader);
-    cluster.run_until(ROUNDS, |cluster| cluster.leader(G1) == Some(leader) && is_calm(cluster));
+    cluster.run_until(ROUNDS, |cluster| cluster.leader(G1) == Some(leader) && cluster.is_settled());
 }
 
 #[test]
@@ -63,7 +54,7 @@ fn wall_clocks_that_are_set_change_no_time_to_live() {
         for node in cluster.ids() {
             cluster.set_wall(node, ahead);
         }
-        rounds(&mut cluster, 100);
+        cluster.run_rounds(100);
         assert!(client.get(&mut cluster, &key).is_some(), "it had a day to live");
         assert_time_passes(&mut cluster, &mut client);
     }
@@ -79,15 +70,11 @@ fn an_outage_of_all_takes_the_time_it_took() {
             call(&mut cluster, &mut client, &["SET", &key, "v", "EX", "86400"]);
             call(&mut cluster, &mut client, &["SET", &short, "v", "EX", "600"]);
             let ids = cluster.ids();
-            for &id in &ids {
-                cluster.crash(id);
-            }
+            cluster.crash_each(ids.clone());
             cluster.now.0 += 3_600_000_000;
             cluster.wall_ahead.insert(wrong, ahead);
-            for &id in &ids {
-                cluster.start(id);
-            }
-            cluster.run_until(ROUNDS, is_calm);
+            cluster.start_each(ids);
+            cluster.await_led(ROUNDS, 1);
             assert!(client.get(&mut cluster, &key).is_some(), "{wrong}, {ahead}: a day to live");
             assert_time_passes(&mut cluster, &mut client);
             // Where one of the two that were asked first was behind, an hour may not have counted.
@@ -133,12 +120,12 @@ fn stamps_of_an_old_leader_that_are_ahead_do_not_stop_time() {
     // Its sender dies then, and whoever has the entry is elected.
     let from = PeerCore { node: other, core: sunstar::base::CoreId(0) };
     cluster.step(one, Input::PeerFrame { from, frame: &AlignedBuf::copy_of(&frame) });
-    rounds(&mut cluster, 20);
+    cluster.run_rounds(20);
     cluster.crash(other);
     cluster.run_until(ROUNDS, |cluster| cluster.leader(G1) == Some(one) && cluster.is_settled());
     assert_time_passes(&mut cluster, &mut client);
     cluster.start(other);
-    cluster.run_until(ROUNDS, is_calm);
+    cluster.await_led(ROUNDS, 1);
     assert_time_passes(&mut cluster, &mut client);
 }
 
@@ -148,9 +135,9 @@ fn assert_dates(cluster: &mut Cluster, client: &mut Client, ahead: i64) {
     let wall = (1_700_000_000_000_000 + cluster.now.0).checked_add_signed(ahead).expect("a date");
     let date = (wall / 1_000 + 500).to_string();
     call(cluster, client, &["SET", &key, "v", "PXAT", &date]);
-    rounds(cluster, 350);
+    cluster.run_rounds(350);
     assert!(client.get(cluster, &key).is_some(), "150 ms before its date, clocks {ahead} ahead");
-    rounds(cluster, 300);
+    cluster.run_rounds(300);
     assert_eq!(client.get(cluster, &key), None, "150 ms after its date, clocks {ahead} ahead");
 }
 
@@ -158,11 +145,11 @@ fn assert_dates(cluster: &mut Cluster, client: &mut Client, ahead: i64) {
 fn dates_go_by_the_clock_in_the_middle() {
     let (mut cluster, mut client, key) = started(19);
     call(&mut cluster, &mut client, &["SET", &key, "v", "EX", "86400"]);
-    rounds(&mut cluster, 500);
+    cluster.run_rounds(500);
     assert_dates(&mut cluster, &mut client, 0);
     for wrong in cluster.ids() {
         cluster.set_wall(wrong, 3 * DAY);
-        rounds(&mut cluster, 100);
+        cluster.run_rounds(100);
         assert_dates(&mut cluster, &mut client, 0);
         cluster.set_wall(wrong, 0);
     }
@@ -170,7 +157,7 @@ fn dates_go_by_the_clock_in_the_middle() {
     for ahead in [DAY, -DAY] {
         for node in cluster.ids() {
             cluster.set_wall(node, ahead);
-            rounds(&mut cluster, 100);
+            cluster.run_rounds(100);
         }
         assert_dates(&mut cluster, &mut client, ahead);
         assert_time_passes(&mut cluster, &mut client);
@@ -186,7 +173,7 @@ fn with_corrected_clocks(seed: u64, ahead: i64) -> (Cluster, Client, String) {
     for node in cluster.ids() {
         cluster.set_wall(node, ahead);
     }
-    rounds(&mut cluster, 500);
+    cluster.run_rounds(500);
     (cluster, client, key)
 }
 
@@ -194,7 +181,7 @@ fn with_corrected_clocks(seed: u64, ahead: i64) -> (Cluster, Client, String) {
 fn a_correction_of_all_clocks_is_not_taken_for_an_outage_at_the_next_start() {
     let (mut cluster, mut client, key) = with_corrected_clocks(20, 2 * DAY);
     cluster.restart_all();
-    cluster.run_until(ROUNDS, is_calm);
+    cluster.await_led(ROUNDS, 1);
     assert!(client.get(&mut cluster, &key).is_some(), "it had a day to live");
     assert_dates(&mut cluster, &mut client, 2 * DAY);
 }
@@ -205,12 +192,8 @@ fn keys_keep_their_time_to_live_in_a_group_with_another_log_time() {
     const G2: GroupId = GroupId(2);
     let move_to = |cluster: &mut Cluster, key: &str, to| {
         let slot = Slot::of_key(key.as_bytes());
-        let slots = vec![(slot.number(), slot.number())];
-        cluster.governed(NodeId(1), &PlacementOperation::Move { slots, to });
-        cluster.run_until(ROUNDS, |cluster| {
-            let served = cluster.reactor(NodeId(1)).served_slots(to);
-            served.is_some_and(|it| it.contains(slot)) && cluster.is_settled()
-        });
+        cluster.move_slot(slot, to);
+        cluster.run_until(ROUNDS, |cluster| cluster.serves(to, slot) && cluster.is_settled());
     };
     for ahead in [2 * DAY, -2 * DAY] {
         let (mut cluster, mut client, key) = with_corrected_clocks(21, ahead);
@@ -243,10 +226,10 @@ fn a_date_that_is_outdated_when_it_is_applied_is_corrected() {
     let (mut cluster, mut client, _) = started(22);
     let (leader, other) = cluster.leader_and_follower(G1);
     cluster.set_wall(other, DAY);
-    rounds(&mut cluster, 1_000);
+    cluster.run_rounds(1_000);
     cluster.set_wall(leader, DAY);
     cluster.round();
     cluster.set_wall(leader, 0);
-    rounds(&mut cluster, 100);
+    cluster.run_rounds(100);
     assert_dates(&mut cluster, &mut client, 0);
 }

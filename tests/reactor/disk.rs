@@ -6,7 +6,9 @@ use sunstar::base::{GroupId, Index, UserTable};
 use sunstar::reactor::{
     Input, LoadedSnapshot, LogRead, LogWrite, RecoverError, Recovered, outlines_beyond,
 };
-use sunstar::wal::{LogConfig, LogError, Recovery, SegmentId, Write, testing};
+use sunstar::wal::{
+    LogConfig, LogError, LogView, Recovery, SegmentId, SegmentView, Write, testing,
+};
 
 /// What survives a crash.
 #[derive(Clone, Default)]
@@ -52,6 +54,15 @@ impl Disk {
     pub(super) fn write(&mut self, write: &LogWrite, survives: impl Fn(usize) -> bool) {
         let LogWrite { write, segment, offset, ref bytes } = *write;
         self.log.apply(&Write { write, segment, offset, bytes: bytes.clone() }, survives);
+    }
+
+    /// Parses all log segments for inspection.
+    pub(crate) fn log_view(&self) -> LogView {
+        let mut view = LogView::default();
+        for (&segment, bytes) in &self.log.files {
+            view.push(SegmentView::of(segment, bytes));
+        }
+        view
     }
 }
 

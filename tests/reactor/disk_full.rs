@@ -1,13 +1,12 @@
 //! Disks without room: writes are refused, reads and elections go on, leadership moves to where there is
 //! room, and it all heals without a restart.
 
-use sunstar::base::{GroupId, NodeId};
+use sunstar::base::NodeId;
 use sunstar::wire::client::{OperationKind, Outcome};
 
-use super::client::{Client, key_of};
-use super::cluster::Cluster;
+use super::client::Client;
+use super::cluster::{Cluster, G1};
 
-const G1: GroupId = GroupId(1);
 /// So small that some writes fill it.
 const SEGMENT_BYTES: usize = 256 << 10;
 const VALUE: [u8; 4 << 10] = [7; 4 << 10];
@@ -18,10 +17,8 @@ fn started(seed: u64) -> Cluster {
     let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, seed);
     // No snapshot gives a segment back.
     cluster.live_segments_max = 1_000;
-    for id in cluster.ids() {
-        cluster.restart(id);
-    }
-    cluster.run_until(2_000, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
+    cluster.restart_each(cluster.ids());
+    cluster.await_led(2_000, 1);
     cluster
 }
 
@@ -44,8 +41,7 @@ fn fill(cluster: &mut Cluster, client: &mut Client, key: &str, nodes: &[NodeId])
 
 /// One attempt at a put, by the leader.
 fn put(cluster: &mut Cluster, client: &mut Client, key: &str) -> Outcome {
-    cluster.run_until(2_000, |cluster| cluster.leader(G1).is_some());
-    let leader = cluster.leader(G1).expect("waited for above");
+    let leader = cluster.await_leader(2_000, G1);
     let frame = client.frame(OperationKind::Put, key, &VALUE);
     let connection = client.send(cluster, leader, &frame);
     Client::answer(cluster, connection, 2_000).expect("answered in the end").outcome
@@ -53,17 +49,13 @@ fn put(cluster: &mut Cluster, client: &mut Client, key: &str) -> Outcome {
 
 #[test]
 fn a_leader_with_a_full_disk_hands_over_to_one_with_room() {
-    let mut cluster = started(1);
-    let mut client = Client::open(&mut cluster, 1, G1);
-    let key = key_of(&cluster, G1, "k");
+    let (mut cluster, mut client, key) = started(1).with_client();
     let old = cluster.leader(G1).expect("started");
     fill(&mut cluster, &mut client, &key, &[old]);
     cluster.run_until(100, |cluster| cluster.leader(G1).is_some_and(|leader| leader != old));
-    client.write(&mut cluster, OperationKind::Put, &key, &VALUE);
+    client.put(&mut cluster, &key, &VALUE);
     assert_eq!(client.read(&mut cluster, old, &key).outcome, Outcome::Ok, "it reads");
-    for _ in 0..200 {
-        client.write(&mut cluster, OperationKind::Put, &key, &VALUE);
-    }
+    client.put_times(&mut cluster, &key, 200, &VALUE);
     let leader = cluster.leader(G1).expect("it wrote just now");
     assert_ne!(leader, old, "it would rather not lead");
     let read = client.read(&mut cluster, old, &key);
@@ -78,13 +70,11 @@ fn a_leader_with_a_full_disk_hands_over_to_one_with_room() {
 
 #[test]
 fn a_disk_without_room_for_a_second_spare_is_not_full_before_the_first_is_used() {
-    let mut cluster = started(4);
-    let mut client = Client::open(&mut cluster, 1, G1);
-    let key = key_of(&cluster, G1, "k");
+    let (mut cluster, mut client, key) = started(4).with_client();
     let leader = cluster.leader(G1).expect("started");
     cluster.full.insert(leader);
     while cluster.no_room == 0 {
-        client.write(&mut cluster, OperationKind::Put, &key, &VALUE);
+        client.put(&mut cluster, &key, &VALUE);
     }
     assert!(!is_full(&cluster, leader), "there is a spare");
     let tried = cluster.no_room;
@@ -97,26 +87,18 @@ fn a_disk_without_room_for_a_second_spare_is_not_full_before_the_first_is_used()
 /// room takes theirs.
 #[test]
 fn a_snapshot_without_room_gets_that_of_spare_segments() {
-    let mut cluster = started(6);
-    let mut client = Client::open(&mut cluster, 1, G1);
-    let key = key_of(&cluster, G1, "k");
-    let mut put = |cluster: &mut Cluster, count| {
-        for _ in 0..count {
-            client.write(cluster, OperationKind::Put, &key, &VALUE);
-        }
-    };
-    put(&mut cluster, 8 * SEGMENT_BYTES / VALUE.len());
+    let (mut cluster, mut client, key) = started(6).with_client();
+
+    client.put_times(&mut cluster, &key, 8 * SEGMENT_BYTES / VALUE.len(), &VALUE);
     cluster.live_segments_max = 2;
-    for id in cluster.ids() {
-        cluster.restart(id);
-    }
+    cluster.restart_each(cluster.ids());
     let snapshots = |cluster: &Cluster| {
         cluster.groups().iter().map(|(_, group)| group.snapshot_index).min().expect("a group")
     };
     cluster.run_until(5_000, |cluster| cluster.leader(G1).is_some() && snapshots(cluster).0 > 0);
     let before = snapshots(&cluster);
     cluster.full.extend(cluster.ids());
-    put(&mut cluster, 3 * SEGMENT_BYTES / VALUE.len());
+    client.put_times(&mut cluster, &key, 3 * SEGMENT_BYTES / VALUE.len(), &VALUE);
     cluster.run_until(5_000, |cluster| snapshots(cluster) > before);
     assert!(cluster.no_room > 0 && cluster.removed_segments > 0, "there was none");
     let none_is_full =
@@ -126,14 +108,10 @@ fn a_snapshot_without_room_gets_that_of_spare_segments() {
 
 #[test]
 fn a_follower_with_a_full_disk_keeps_room_for_votes_and_catches_up() {
-    let mut cluster = started(2);
-    let mut client = Client::open(&mut cluster, 1, G1);
-    let key = key_of(&cluster, G1, "k");
+    let (mut cluster, mut client, key) = started(2).with_client();
     let (leader, follower) = cluster.leader_and_follower(G1);
     fill(&mut cluster, &mut client, &key, &[follower]);
-    for _ in 0..300 {
-        client.write(&mut cluster, OperationKind::Put, &key, &VALUE);
-    }
+    client.put_times(&mut cluster, &key, 300, &VALUE);
     let other = cluster.ids().into_iter().find(|id| ![leader, follower].contains(id));
     let other = other.expect("three nodes");
     assert!(!cluster.is_settled(), "the follower has no room for all this");
@@ -148,15 +126,12 @@ fn a_follower_with_a_full_disk_keeps_room_for_votes_and_catches_up() {
         cluster.run_until(5_000, |cluster| cluster.leader(G1) == Some(leader));
     }
     cluster.full.clear();
-    cluster.run_until(10_000, Cluster::is_settled_and_up);
-    cluster.assert_replicas_agree();
+    cluster.assert_all_converge(10_000);
 }
 
 #[test]
 fn when_all_disks_are_full_writes_are_refused_and_reads_go_on() {
-    let mut cluster = started(3);
-    let mut client = Client::open(&mut cluster, 1, G1);
-    let key = key_of(&cluster, G1, "k");
+    let (mut cluster, mut client, key) = started(3).with_client();
     let all = cluster.ids();
     fill(&mut cluster, &mut client, &key, &all);
     client.sequence += 1;
@@ -174,7 +149,7 @@ fn when_all_disks_are_full_writes_are_refused_and_reads_go_on() {
     }
     cluster.full.clear();
     cluster.run_until(NOTICED, |cluster| cluster.ids().iter().all(|id| !is_full(cluster, *id)));
-    client.write(&mut cluster, OperationKind::Put, &key, b"room again");
+    client.put(&mut cluster, &key, b"room again");
     assert_eq!(client.get(&mut cluster, &key), Some(b"room again".to_vec()));
     cluster.assert_converges(2_000);
 }
@@ -183,17 +158,12 @@ fn when_all_disks_are_full_writes_are_refused_and_reads_go_on() {
 fn a_snapshot_without_room_is_made_later() {
     let mut cluster = started(4);
     cluster.live_segments_max = 2;
-    for id in cluster.ids() {
-        cluster.restart(id);
-    }
-    let mut client = Client::open(&mut cluster, 1, G1);
-    let key = key_of(&cluster, G1, "k");
+    cluster.restart_each(cluster.ids());
+    let (mut client, key) = Client::with_key(&mut cluster, G1);
     let one = cluster.ids()[0];
     fill(&mut cluster, &mut client, &key, &[one]);
     let before = cluster.status(one).snapshots;
-    for _ in 0..100 {
-        client.write(&mut cluster, OperationKind::Put, &key, &VALUE);
-    }
+    client.put_times(&mut cluster, &key, 100, &VALUE);
     assert_eq!(cluster.status(one).snapshots, before, "there is no room for it");
     cluster.full.clear();
     cluster.run_until(10_000, |cluster| {
@@ -204,11 +174,9 @@ fn a_snapshot_without_room_is_made_later() {
 
 #[test]
 fn a_leader_with_room_refuses_what_its_followers_have_no_room_for() {
-    let mut cluster = started(7);
-    let mut client = Client::open(&mut cluster, 1, G1);
-    let key = key_of(&cluster, G1, "k");
+    let (mut cluster, mut client, key) = started(7).with_client();
     let leader = cluster.leader(G1).expect("started");
-    let followers: Vec<NodeId> = cluster.ids().into_iter().filter(|&id| id != leader).collect();
+    let followers = cluster.others(leader);
     fill(&mut cluster, &mut client, &key, &followers);
     cluster.run_rounds(2 * NOTICED);
     client.sequence += 1;

@@ -81,9 +81,7 @@ fn nobody_waits_for_an_election_while_a_node_is_drained() {
     for (seed, delay_max) in (900..extent(904, 916)).flat_map(|seed| [(seed, 1), (seed, 6)]) {
         let mut cluster = Cluster::new(4, GROUPS, SEGMENT_BYTES, seed);
         let groups = (1..=GROUPS).map(GroupId);
-        cluster.run_until(2_000, |cluster| {
-            groups.clone().all(|group| cluster.leader(group).is_some()) && cluster.is_settled()
-        });
+        cluster.await_led(2_000, GROUPS);
         let mut writers: Vec<Writer> =
             groups.map(|group| Writer::new(&mut cluster, group)).collect();
         cluster.run_rounds(STEADY);

@@ -1,18 +1,14 @@
 //! Blank disks: a first start takes all members, once; and a disk that was wiped is never taken for one
 //! that was always blank.
 
-use sunstar::base::{GroupId, NodeId};
+use sunstar::base::NodeId;
 use sunstar::reactor::{GroupOperation, PlacementOperation};
 use sunstar::wire::client::OperationKind;
 
-use super::client::{Client, key_of};
-use super::cluster::Cluster;
+use super::client::Client;
+use super::cluster::{Cluster, G1, N1, N2, N3};
 use super::governance::add_node;
 
-const G1: GroupId = GroupId(1);
-const N1: NodeId = NodeId(1);
-const N2: NodeId = NodeId(2);
-const N3: NodeId = NodeId(3);
 const N4: NodeId = NodeId(4);
 const SEGMENT_BYTES: usize = 128 << 10;
 
@@ -25,9 +21,8 @@ fn three_blank_nodes(seed: u64) -> Cluster {
 
 /// Three nodes with something in the group, of which n1 and n2 alone have the last of it.
 fn three_nodes_of_which_one_is_behind(seed: u64) -> (Cluster, Client, String) {
-    let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, seed).once_led(1);
-    let mut client = Client::open(&mut cluster, 1, G1);
-    let key = key_of(&cluster, G1, "k");
+    let (mut cluster, mut client, key) =
+        Cluster::new(3, 1, SEGMENT_BYTES, seed).once_led(1).with_client();
     cluster.crash(N3);
     client.append_times(&mut cluster, &key, 20, b"kept");
     (cluster, client, key)
@@ -35,10 +30,7 @@ fn three_nodes_of_which_one_is_behind(seed: u64) -> (Cluster, Client, String) {
 
 /// For two thousand rounds nobody leads, and those named are in doubt.
 fn nobody_leads(cluster: &mut Cluster, in_doubt: &[NodeId]) {
-    for _ in 0..2_000 {
-        cluster.round();
-        assert_eq!(cluster.leader(G1), None, "there is no majority that could know");
-    }
+    cluster.assert_leaderless(2_000, G1, "there is no majority that could know");
     for &id in in_doubt {
         assert_eq!(cluster.brief(id)[0].doubt, Some("everything"), "{id}");
     }
@@ -55,9 +47,7 @@ fn forms(cluster: &mut Cluster, rounds: usize) {
 fn a_first_start_takes_no_election_timeout() {
     for seed in 0..20 {
         let mut cluster = three_blank_nodes(seed);
-        for id in [N1, N2, N3] {
-            cluster.start(id);
-        }
+        cluster.start_each([N1, N2, N3]);
         // An election timeout has 100.
         forms(&mut cluster, 30);
         assert_eq!(cluster.leader(G1), Some(N1), "as preferred");
@@ -82,20 +72,16 @@ fn a_first_start_waits_for_the_last_member_and_says_for_whom() {
 fn after_the_first_start_any_majority_will_do() {
     for seed in 0..10 {
         let mut cluster = three_blank_nodes(seed);
-        for id in [N1, N2, N3] {
-            cluster.start(id);
-        }
+        cluster.start_each([N1, N2, N3]);
         // Certain everywhere, and nothing else was written yet.
         let certain =
             |cluster: &mut Cluster| cluster.groups().iter().all(|(_, group)| group.doubt.is_none());
         cluster.run_until(100, certain);
         cluster.run_rounds(3);
-        for id in [N1, N2, N3] {
-            cluster.crash(id);
-        }
+        cluster.crash_each([N1, N2, N3]);
         cluster.start(N2);
         cluster.start(N3);
-        cluster.run_until(2_000, |cluster| cluster.leader(G1).is_some());
+        cluster.await_leader(2_000, G1);
     }
 }
 
@@ -147,8 +133,7 @@ fn a_new_member_does_not_wait_for_the_dead_one_whose_place_it_takes() {
 fn a_wiped_member_that_was_no_founder_does_not_vote_either() {
     let mut cluster = a_member_that_is_to_come(6);
     joins(&mut cluster);
-    let mut client = Client::open(&mut cluster, 1, G1);
-    let key = key_of(&cluster, G1, "k");
+    let (mut client, key) = Client::with_key(&mut cluster, G1);
     cluster.crash(N2);
     client.write(&mut cluster, OperationKind::Append, &key, b"kept");
     cluster.crash(N4);
@@ -169,9 +154,7 @@ fn a_wiped_member_that_was_no_founder_does_not_vote_either() {
 #[test]
 fn two_wiped_nodes_do_not_elect_each_other() {
     let (mut cluster, _, _) = three_nodes_of_which_one_is_behind(3);
-    for id in [N1, N2] {
-        cluster.crash(id);
-    }
+    cluster.crash_each([N1, N2]);
     for id in [N2, N3] {
         cluster.forget(id);
         cluster.start(id);

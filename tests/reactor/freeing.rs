@@ -6,7 +6,7 @@ use sunstar::base::{GroupId, Index};
 use sunstar::wire::client::{OperationKind, Outcome, Status};
 
 use super::client::{Client, key_of};
-use super::cluster::Cluster;
+use super::cluster::{Cluster, N1};
 
 const SEGMENT_BYTES: usize = 256 << 10;
 
@@ -32,7 +32,7 @@ fn what_a_snapshot_says_shorter_is_not_written_again() {
     let (mut busy, mut repetitive) = (client(1, BUSY), client(2, REPETITIVE));
     let mut rare = client(3, RARE);
     let put = |cluster: &mut Cluster, (client, key): &mut (Client, String), length| {
-        client.write(cluster, OperationKind::Put, key, &vec![7; length]);
+        client.put(cluster, key, &vec![7; length]);
     };
     let snapshot = |cluster: &Cluster, of| {
         let groups = cluster.groups().into_iter().filter(|(_, status)| status.group == of);
@@ -56,7 +56,7 @@ fn what_a_snapshot_says_shorter_is_not_written_again() {
 fn the_frames_of_one_turn_may_exceed_a_segment() {
     let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, 1);
     cluster.run_until(2_000, |cluster| cluster.leader(BUSY).is_some() && cluster.is_settled());
-    let (mut client, key) = (Client::open(&mut cluster, 1, BUSY), key_of(&cluster, BUSY, "k"));
+    let (mut client, key) = Client::with_key(&mut cluster, BUSY);
     let (leader, value) = (cluster.leader(BUSY).expect("it has one"), vec![7; SEGMENT_BYTES / 5]);
     client.sequence += 1;
     let frame = client.frame(OperationKind::Put, &key, &value);
@@ -72,16 +72,15 @@ fn the_frames_of_one_turn_may_exceed_a_segment() {
 
 #[test]
 fn a_log_grows_as_large_as_its_state_while_the_volume_has_room() {
-    let mut cluster = Cluster::new(1, 1, SEGMENT_BYTES, 1);
-    cluster.run_until(2_000, |cluster| cluster.leader(BUSY).is_some());
-    let (id, mut client) = (cluster.ids()[0], Client::open(&mut cluster, 1, BUSY));
+    let (mut cluster, id) = (Cluster::new(1, 1, SEGMENT_BYTES, 1), N1);
+    let mut client = Client::open(&mut cluster, 1, BUSY);
     let keys: Vec<_> = (0..100).map(|at| key_of(&cluster, BUSY, &format!("k{at}-"))).collect();
     // The state has 12 segments. Returns the snapshots that writing it four times takes, and the most segments in use.
     let mut overwrite = |cluster: &mut Cluster, free_bytes| {
         let (before, mut segments) = (cluster.status(id).snapshots, 0);
         for key in keys.iter().cycle().take(4 * keys.len()) {
-            cluster.nodes.get_mut(&id).expect("it runs").reactor.note_free_space(free_bytes);
-            client.write(cluster, OperationKind::Put, key, &vec![7; 32_000]);
+            cluster.reactor_mut(id).note_free_space(free_bytes);
+            client.put(cluster, key, &vec![7; 32_000]);
             segments = segments.max(cluster.status(id).log_segments);
         }
         (cluster.status(id).snapshots - before, segments)
@@ -104,27 +103,21 @@ fn a_snapshot_leaves_the_disk_to_the_log_unless_room_is_scarce_or_the_keys_are_g
     const STATE_BYTES: u64 = 400 * 32_000;
     // Overwrites the state until a snapshot begins, and returns how many milliseconds that then takes beside a quiet log.
     let milliseconds = |is_scarce: bool, deletes: usize| {
-        let mut cluster = Cluster::new(1, 1, SEGMENT_BYTES, 1);
-        cluster.run_until(2_000, |cluster| cluster.leader(BUSY).is_some());
-        let (id, mut client) = (cluster.ids()[0], Client::open(&mut cluster, 1, BUSY));
-        let note = |cluster: &mut Cluster, free_bytes| {
-            cluster.nodes.get_mut(&id).expect("it runs").reactor.note_free_space(free_bytes);
-        };
+        let (mut cluster, id) = (Cluster::new(1, 1, SEGMENT_BYTES, 1), N1);
+        let mut client = Client::open(&mut cluster, 1, BUSY);
         for at in 0.. {
             let key = key_of(&cluster, BUSY, &format!("k{}-", at % 400));
-            note(&mut cluster, u64::MAX);
-            client.write(&mut cluster, OperationKind::Put, &key, &vec![7; 32_000]);
+            cluster.reactor_mut(id).note_free_space(u64::MAX);
+            client.put(&mut cluster, &key, &vec![7; 32_000]);
             if at >= 400 && cluster.status(id).makes_snapshot {
                 break;
             }
         }
-        note(&mut cluster, if is_scarce { 0 } else { u64::MAX });
+        cluster.reactor_mut(id).note_free_space(if is_scarce { 0 } else { u64::MAX });
         let (before, began) = (cluster.status(id).snapshots, cluster.now);
         for at in 0..deletes {
-            client.sequence += 1;
             let key = key_of(&cluster, BUSY, &format!("k{at}-"));
-            let frame = client.frame(OperationKind::Delete, &key, &[]);
-            client.send(&mut cluster, id, &frame);
+            client.send_write(&mut cluster, id, OperationKind::Delete, &key, &[]);
         }
         cluster.run_until(2_000, |cluster| cluster.status(id).snapshots > before);
         cluster.now.since(began).0 / 1_000
@@ -143,7 +136,7 @@ fn no_write_is_lost_by_a_crash_while_a_snapshot_waits_for_its_pace() {
         println!("seed {seed}");
         let mut random = fastrand::Rng::with_seed(seed);
         let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, seed);
-        cluster.run_until(2_000, |cluster| cluster.leader(BUSY).is_some());
+        cluster.await_leader(2_000, BUSY);
         let (ids, mut client) = (cluster.ids(), Client::open(&mut cluster, 1, BUSY));
         let keys: Vec<_> = (0..KEYS).map(|at| key_of(&cluster, BUSY, &format!("k{at}-"))).collect();
         // Each write goes to the next key, and has its number in the value.
@@ -154,7 +147,7 @@ fn no_write_is_lost_by_a_crash_while_a_snapshot_waits_for_its_pace() {
                 node.reactor.note_free_space(u64::MAX);
             }
             let number = written.replace(written.get() + 1);
-            client.write(cluster, OperationKind::Put, &keys[number % KEYS], &value(number));
+            client.put(cluster, &keys[number % KEYS], &value(number));
         };
         (0..KEYS).for_each(|_| write(&mut cluster));
         for crash in 0..6 {
@@ -175,8 +168,7 @@ fn no_write_is_lost_by_a_crash_while_a_snapshot_waits_for_its_pace() {
                 (0..crash % 3 * 2 * KEYS).for_each(|_| write(&mut cluster));
                 cluster.start(victim);
             }
-            cluster.run_until(5_000, Cluster::is_settled_and_up);
-            cluster.assert_replicas_agree();
+            cluster.assert_all_converge(5_000);
             let mut reader = Client::reader(2 + crash as u64, BUSY);
             for number in written.get() - KEYS..written.get() {
                 let read = reader.get(&mut cluster, &keys[number % KEYS]);
@@ -190,17 +182,13 @@ fn no_write_is_lost_by_a_crash_while_a_snapshot_waits_for_its_pace() {
 fn a_nearly_full_node_writes_few_snapshots_and_gives_its_disk_back_once_it_is_emptied() {
     const STATE_BYTES: u64 = 200 * 32_000;
     let mut cluster = Cluster::new(1, 1, SEGMENT_BYTES, 1);
-    cluster.memory_max = STATE_BYTES / 80 * 100;
-    cluster.restart_all();
-    cluster.run_until(2_000, |cluster| cluster.leader(BUSY).is_some());
+    cluster.restart_with_memory(STATE_BYTES / 80 * 100);
+    cluster.await_leader(2_000, BUSY);
     let (id, mut client) = (cluster.ids()[0], Client::open(&mut cluster, 1, BUSY));
     let keys: Vec<_> = (0..200).map(|at| key_of(&cluster, BUSY, &format!("k{at}-"))).collect();
-    let note = |cluster: &mut Cluster| {
-        cluster.nodes.get_mut(&id).expect("it runs").reactor.note_free_space(u64::MAX);
-    };
     let mut write_all = |cluster: &mut Cluster, kind, value: &[u8]| {
         for key in &keys {
-            note(cluster);
+            cluster.reactor_mut(id).note_free_space(u64::MAX);
             assert_eq!(client.write(cluster, kind, key, value).status, Status::Ok);
         }
         cluster.status(id).snapshots
@@ -210,7 +198,7 @@ fn a_nearly_full_node_writes_few_snapshots_and_gives_its_disk_back_once_it_is_em
     assert!(cluster.disk(id).log.files.len() as u64 > STATE_BYTES / SEGMENT_BYTES as u64);
     write_all(&mut cluster, OperationKind::Delete, &[]);
     cluster.run_until(2_000, |cluster| {
-        note(cluster);
+        cluster.reactor_mut(id).note_free_space(u64::MAX);
         cluster.disk(id).log.files.len() <= 2 * cluster.live_segments_max + 3
     });
     cluster.restart_all();
@@ -233,8 +221,8 @@ fn a_follower_that_is_stuck_in_an_idle_group_keeps_a_bounded_log() {
         let (mut client, key) =
             (Client::open(cluster, group.0.into(), group), key_of(cluster, group, "k"));
         let lengths = (0..8 * segments).map(|_| {
-            cluster.nodes.get_mut(&leader).expect("it runs").reactor.note_free_space(u64::MAX);
-            client.write(cluster, OperationKind::Put, &key, &vec![7; SEGMENT_BYTES / 8]);
+            cluster.reactor_mut(leader).note_free_space(u64::MAX);
+            client.put(cluster, &key, &vec![7; SEGMENT_BYTES / 8]);
             cluster.status(leader).log_segments
         });
         lengths.max().expect("it has written")
@@ -246,6 +234,5 @@ fn a_follower_that_is_stuck_in_an_idle_group_keeps_a_bounded_log() {
     let most = write(&mut cluster, BUSY, 40);
     assert!(most <= usual + 4, "{most} segments, and {usual} without that follower");
     cluster.held.clear();
-    cluster.run_until(20_000, Cluster::is_settled_and_up);
-    cluster.assert_replicas_agree();
+    cluster.assert_all_converge(20_000);
 }

@@ -1,6 +1,7 @@
 //! Clients of Redis at the gateway of one node, or of each, before real reactors.
 
 mod gateways;
+mod steps;
 mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -214,8 +215,7 @@ impl Door {
     /// A client sends commands, one a line; what it is answered, with spaces for line ends.
     pub(crate) fn say(&mut self, client: ConnectionId, commands: &str) -> String {
         self.ask(client, commands);
-        self.settle();
-        self.heard(client)
+        self.hear_all(client)
     }
 
     /// The same, and nobody waits for the answers.
@@ -261,8 +261,7 @@ impl Door {
 
     /// What a client was told since it last said something, after a tenth of a second more.
     pub(crate) fn hear(&mut self, client: ConnectionId) -> String {
-        self.pass(100);
-        self.heard(client)
+        self.hear_after(client, 100)
     }
 
     /// A client sends one command with arguments of any length, and nobody waits for the answer.

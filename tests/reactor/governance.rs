@@ -7,11 +7,10 @@ use sunstar::reactor::{
     PlacementView,
 };
 
-use super::cluster::{Cluster, Faults};
+use super::cluster::{Cluster, Faults, G1};
 use super::replacement::{let_in, replace_in};
 
 const SEGMENT_BYTES: usize = 128 << 10;
-const G1: GroupId = GroupId(1);
 
 fn started(nodes: u64, groups: u32, seed: u64) -> Cluster {
     Cluster::new(nodes, groups, SEGMENT_BYTES, seed).once_led(1)
@@ -76,7 +75,7 @@ fn the_map_and_the_master_outlive_their_processes() {
     cluster.run_until(1_000, |cluster| all_know(cluster, 2));
     cluster.restart_all();
     assert!(all_know(&cluster, 2), "it was kept");
-    cluster.run_until(2_000, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
+    cluster.await_led(2_000, 1);
     assert_eq!(view(&mut cluster, 1).epoch, 2);
     cluster.assert_replicas_agree();
 }
@@ -86,7 +85,7 @@ fn the_map_and_the_master_outlive_their_processes() {
 fn an_answer_to_an_earlier_life_is_not_taken_for_another() {
     let mut cluster = started(3, 2, 6);
     let leader = cluster.leader(META).expect("settled");
-    let others: Vec<NodeId> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
+    let others = cluster.others(leader);
     cluster.held.extend([leader, others[1]]);
     let wrong = PlacementOperation::Move { slots: vec![(0, 0)], to: GroupId(77) };
     assert!(cluster.govern(others[0], &wrong).is_none(), "the log stands still");
@@ -150,13 +149,13 @@ fn a_node_that_is_not_reached_by_the_meta_groups_leader_is_told_the_map_by_other
     let (away, other) = (others.next().expect("three"), others.next().expect("three"));
     cluster.crash(away);
     cluster.governed(other, &add_node(4));
-    cluster.cuts.extend([(leader, away), (away, leader)]);
+    cluster.cut(leader, away);
     cluster.start(away);
     cluster.run_until(1_000, |cluster| all_know(cluster, 2));
     // The same while it is up all the time, and where the one who knows was not heard at first.
     cluster.governed(other, &add_node(5));
     cluster.run_until(1_000, |cluster| all_know(cluster, 3));
-    cluster.cuts.extend([(other, away), (away, other)]);
+    cluster.cut(other, away);
     cluster.governed(other, &add_node(6));
     cluster.run_until(1_000, |cluster| cluster.map_of(other).epoch == 4);
     cluster.run_rounds(100);
@@ -190,8 +189,7 @@ fn a_drained_node_holds_nothing_and_can_be_removed() {
 fn a_node_stays_until_every_group_has_said_that_it_is_out() {
     let mut cluster = started(7, 2, 12);
     let group = GroupId(2);
-    let members =
-        |cluster: &Cluster, at| cluster.map_of(at).group(group).expect("listed").members.clone();
+    let members = |cluster: &Cluster, at| cluster.mapped_members(at, group);
     // The shard master and the other group are on the first three.
     let set = GroupOperation::Set { voters: nodes(&[4, 5, 6]) };
     while members(&cluster, NodeId(1)) != nodes(&[4, 5, 6]) {
@@ -200,9 +198,7 @@ fn a_node_stays_until_every_group_has_said_that_it_is_out() {
     }
     cluster.run_until(5_000, |cluster| cluster.holders(group) == nodes(&[4, 5, 6]));
     let master = cluster.leader(META).expect("settled");
-    for other in (4..=7).map(NodeId) {
-        cluster.cuts.extend([(master, other), (other, master)]);
-    }
+    cluster.cut_off(master, (4..=7).map(NodeId));
     cluster.governed(master, &PlacementOperation::Drain { node: NodeId(4) });
     assert_eq!(members(&cluster, master), nodes(&[5, 6, 7]));
     cluster.run_until(5_000, |cluster| cluster.holders(group) == nodes(&[5, 6, 7]));
@@ -243,9 +239,7 @@ fn nothing_goes_while_another_change_is_on_its_way_through_the_log() {
     ];
     // All of them at once: when the leader looks at one, those before it are in its log.
     for (ticket, operation) in (100..).zip(&changes) {
-        let input = Input::Govern { ticket, operation: operation.clone() };
-        let now = cluster.now;
-        cluster.nodes.get_mut(&leader).expect("it runs").reactor.step(now, input);
+        cluster.step(leader, Input::Govern { ticket, operation: operation.clone() });
     }
     cluster.run_until(2_000, |cluster| cluster.admin_answers.len() == changes.len());
     let answers = format!("{:?}", cluster.admin_answers);
@@ -306,7 +300,7 @@ fn a_drain_goes_on_under_another_leader_after_every_process_died() {
 #[test]
 fn a_change_on_its_way_is_undone_when_the_map_goes_back() {
     let mut cluster = started(4, 1, 10);
-    let members = cluster.map_of(NodeId(1)).group(G1).expect("listed").members.clone();
+    let members = cluster.mapped_members(NodeId(1), G1);
     let other = (1..=4).map(NodeId).find(|node| !members.contains(node)).expect("one of four");
     let asked = members[1];
     // It does not catch up, so that the change waits for it.
@@ -327,11 +321,10 @@ fn a_change_on_its_way_is_undone_when_the_map_goes_back() {
 #[test]
 fn a_change_that_waits_for_a_node_gives_way_when_the_map_names_another() {
     let mut cluster = started(5, 1, 11);
-    let members = cluster.map_of(NodeId(1)).group(G1).expect("listed").members.clone();
+    let members = cluster.mapped_members(NodeId(1), G1);
     let asked = members[1];
     cluster.governed(asked, &PlacementOperation::Drain { node: members[0] });
-    let wanted =
-        |cluster: &Cluster| cluster.map_of(asked).group(G1).expect("listed").members.clone();
+    let wanted = |cluster: &Cluster| cluster.mapped_members(asked, G1);
     let first = wanted(&cluster);
     let away = *first.iter().find(|node| !members.contains(node)).expect("one is new");
     cluster.held.insert(away);
@@ -350,8 +343,7 @@ fn a_change_that_waits_for_a_node_gives_way_when_the_map_names_another() {
 fn the_shard_master_hears_of_new_members_however_late_they_come() {
     let mut cluster = started(5, 3, 12);
     let (group, drained) = (GroupId(3), NodeId(5));
-    let members =
-        |cluster: &Cluster| cluster.map_of(NodeId(3)).group(group).expect("listed").members.clone();
+    let members = |cluster: &Cluster| cluster.mapped_members(NodeId(3), group);
     let before = members(&cluster);
     // No other group is on that node, and no leader changes: a new one would tell everything anew.
     let leaders = [META, group].map(|group| cluster.leader(group).expect("settled"));
@@ -373,7 +365,7 @@ fn the_shard_master_hears_of_new_members_however_late_they_come() {
 #[test]
 fn members_that_an_administrator_chose_stay_until_the_map_says_otherwise() {
     let mut cluster = started(4, 1, 7);
-    let members = cluster.map_of(NodeId(1)).group(G1).expect("listed").members.clone();
+    let members = cluster.mapped_members(NodeId(1), G1);
     let other = (1..=4).map(NodeId).find(|node| !members.contains(node)).expect("one of four");
     let voters: Vec<NodeId> = members[1..].iter().copied().chain([other]).collect();
     let set = GroupOperation::Set { voters: voters.clone() };
@@ -406,7 +398,7 @@ fn members_that_an_administrator_chose_stay_until_the_map_says_otherwise() {
 #[test]
 fn a_drained_node_gives_up_what_it_only_learns() {
     let mut cluster = started(4, 1, 14);
-    let members = cluster.map_of(NodeId(1)).group(G1).expect("listed").members.clone();
+    let members = cluster.mapped_members(NodeId(1), G1);
     let other = (1..=4).map(NodeId).find(|node| !members.contains(node)).expect("one of four");
     let learns = GroupOperation::Add { node: other, learner: true };
     cluster.administer(members[0], G1, learns).expect("answered").expect("accepted");
@@ -459,7 +451,7 @@ fn who_comes_to_lead_the_meta_group_learns_how_far_the_groups_are() {
     for _ in 0..3 {
         let leader = cluster.leader(META).expect("settled");
         cluster.crash(leader);
-        cluster.run_until(1_000, |cluster| cluster.leader(META).is_some());
+        cluster.await_leader(1_000, META);
         cluster.start(leader);
         cluster.run_until(1_000, |cluster| cluster.is_settled() && cluster.leader(META).is_some());
         cluster.run_until(1_000, all_known);

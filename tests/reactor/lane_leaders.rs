@@ -2,7 +2,7 @@
 
 use sunstar::base::{ClusterVersion, GroupId, NodeId, Slot};
 use sunstar::reactor::{GroupOperation, Input, PlacementOperation};
-use sunstar::wire::client::{OperationKind, Outcome};
+use sunstar::wire::client::Outcome;
 
 use super::birth::map_told;
 use super::client::Client;
@@ -14,11 +14,8 @@ const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 fn stays_in(newest: ClusterVersion) -> bool {
     let (group, lane) = (GroupId(2), GroupId(2).with_lane(1));
     let mut cluster = Cluster::new(3, 1, 1 << 20, 7);
-    for node in NODES {
-        cluster.step(node, Input::HoldVersion { newest });
-    }
-    cluster
-        .run_until(1_000, |cluster| cluster.leader(GroupId(1)).is_some() && cluster.is_settled());
+    cluster.hold_version(newest);
+    cluster.await_led(1_000, 1);
     cluster.governed(NODES[0], &PlacementOperation::Join { groups: 1, lanes: 2 });
     cluster.run_rounds(2_000);
     let leaders = [group, lane].map(|it| cluster.leader(it).expect("settled"));
@@ -64,9 +61,7 @@ fn leaders_without(nodes: u8, links: &[(u64, u64)]) -> Vec<u64> {
     }
     cluster.run_rounds(500);
     let settled = leaders(&cluster);
-    client.sequence += 1;
-    let frame = client.frame(OperationKind::Put, &key, b"value");
-    let connection = client.send(&mut cluster, NodeId(settled[0]), &frame);
+    let connection = client.send_put(&mut cluster, NodeId(settled[0]), &key, b"value");
     let outcome = Client::answer(&mut cluster, connection, 500).map(|reply| reply.outcome);
     assert_eq!(outcome, Some(Outcome::Ok), "led by {settled:?}");
     for _ in 0..1_000 {

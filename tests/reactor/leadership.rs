@@ -5,11 +5,10 @@ use sunstar::base::{GroupId, NodeId, Term};
 use sunstar::reactor::{GroupOperation, Input};
 use sunstar::wire::client::{OperationKind, Outcome};
 
-use super::client::{Client, key_of};
-use super::cluster::Cluster;
+use super::client::Client;
+use super::cluster::{Cluster, G1};
 use super::drains::Writer;
 
-const G1: GroupId = GroupId(1);
 const GROUPS: u32 = 3;
 const SEGMENT_BYTES: usize = 4 << 20;
 /// Rounds within which no election timeout passes.
@@ -39,9 +38,7 @@ fn a_node_that_stops_hands_over_without_an_election_timeout() {
     (0..SOON).for_each(|_| load.round(&mut cluster));
     let done = load.client.sequence;
     cluster.hand_over(leaving);
-    for _ in 0..SOON {
-        load.round(&mut cluster);
-    }
+    (0..SOON).for_each(|_| load.round(&mut cluster));
     assert!(cluster.has_handed_over(leaving));
     let leader = cluster.leader(G1).expect("somebody else");
     assert_ne!(leader, leaving);
@@ -58,22 +55,13 @@ fn a_node_that_stops_hands_over_without_an_election_timeout() {
 
 #[test]
 fn reads_wait_for_the_successor() {
-    let mut cluster = started(52);
-    let mut client = Client::open(&mut cluster, 1, G1);
-    let key = key_of(&cluster, G1, "k");
-    client.write(&mut cluster, OperationKind::Put, &key, b"v");
+    let (mut cluster, mut client, key) = started(52).with_client();
+    client.put(&mut cluster, &key, b"v");
     let leaving = cluster.leader(G1).expect("started");
     cluster.hand_over(leaving);
     // On every node, while the leadership moves.
     for _ in 0..8 {
-        for node in cluster.ids() {
-            let reply = client.read(&mut cluster, node, &key);
-            assert_eq!(
-                (reply.outcome, &reply.answers[0].1[..]),
-                (Outcome::Ok, &b"v"[..]),
-                "{node}"
-            );
-        }
+        client.assert_reads(&mut cluster, &key, b"v");
     }
     assert!(cluster.has_handed_over(leaving));
 }
@@ -82,9 +70,7 @@ fn reads_wait_for_the_successor() {
 fn who_has_nobody_to_hand_over_to_may_go_at_once() {
     let mut cluster = started(53);
     let last = cluster.leader(G1).expect("started");
-    for id in cluster.ids().into_iter().filter(|id| *id != last) {
-        cluster.crash(id);
-    }
+    cluster.crash_each(cluster.others(last));
     cluster.hand_over(last);
     // For groups that others led, requests wait a moment for a leader that does not come.
     cluster.run_until(SOON, |cluster| cluster.has_handed_over(last));
@@ -121,7 +107,7 @@ fn leadership_goes_back_to_the_preferred_node_once_that_is_steady() {
     let mut cluster = started(55);
     let away = preferred(&cluster, G1);
     cluster.crash(away);
-    cluster.run_until(5_000, |cluster| cluster.leader(G1).is_some());
+    cluster.await_leader(5_000, G1);
     let mut load = Writer::new(&mut cluster, G1);
     (0..STEADY).for_each(|_| load.round(&mut cluster));
     cluster.start(away);
@@ -144,13 +130,12 @@ fn a_preferred_node_that_cannot_lead_is_asked_ever_more_rarely() {
     let mut cluster = started(56);
     let away = preferred(&cluster, G1);
     cluster.crash(away);
-    cluster.run_until(5_000, |cluster| cluster.leader(G1).is_some());
+    cluster.await_leader(5_000, G1);
     cluster.start(away);
     cluster.run_until(2_000, |cluster| cluster.is_settled());
     let leader = cluster.leader(G1).expect("waited for");
     // From now on it hears everything and is not heard: it stands when asked to, and cannot win.
-    let others: Vec<NodeId> = cluster.ids().into_iter().filter(|id| *id != away).collect();
-    for other in others {
+    for other in cluster.others(away) {
         cluster.cuts.insert((away, other));
     }
     let mut asked = 0;
@@ -170,19 +155,15 @@ fn a_preferred_node_that_cannot_lead_is_asked_ever_more_rarely() {
 #[test]
 fn who_leads_again_tells_what_became_of_the_new_entries() {
     let mut cluster = Cluster::new(3, 1, 4 << 20, 5);
-    cluster.run_until(5_000, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
-    let mut client = Client::open(&mut cluster, 1, G1);
-    let key = key_of(&cluster, G1, "k");
+    cluster.await_led(5_000, 1);
+    let (mut client, key) = Client::with_key(&mut cluster, G1);
     client.write(&mut cluster, OperationKind::Append, &key, b"x");
     let mut strangers: Vec<_> = (10..30).map(|it| Client::open(&mut cluster, it, G1)).collect();
     let leader = cluster.leader(G1).expect("undisturbed");
-    let others = cluster.ids().into_iter().filter(|id| *id != leader);
-    cluster.cuts = others.flat_map(|other| [(leader, other), (other, leader)]).collect();
+    cluster.cut_off(leader, cluster.others(leader));
     // Nobody else will ever have these entries.
     for stranger in &mut strangers {
-        stranger.sequence = 1;
-        let frame = stranger.frame(OperationKind::Append, &key, b"lost");
-        stranger.send(&mut cluster, leader, &frame);
+        stranger.send_write(&mut cluster, leader, OperationKind::Append, &key, b"lost");
         cluster.round();
     }
     let leads = |cluster: &Cluster, wanted: bool| {
@@ -195,9 +176,7 @@ fn who_leads_again_tells_what_became_of_the_new_entries() {
     let transfer = GroupOperation::Transfer { node: leader };
     _ = cluster.administer(other, G1, transfer);
     cluster.run_until(5_000, |cluster| cluster.is_settled() && leads(cluster, true));
-    client.sequence += 1;
-    let frame = client.frame(OperationKind::Append, &key, b"y");
-    let connection = client.send(&mut cluster, leader, &frame);
+    let connection = client.send_write(&mut cluster, leader, OperationKind::Append, &key, b"y");
     let reply = Client::answer(&mut cluster, connection, 50).expect("nothing more is needed");
     assert_eq!((reply.outcome, reply.answers[0].0.number), (Outcome::Ok, 2));
 }

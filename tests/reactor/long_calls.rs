@@ -25,18 +25,15 @@ fn another_group_answers_while_a_call_runs() {
         r#"EVAL "redis.call('set', KEYS[1], 'half') while true do end" 1 $a"#,
         r#"EVAL_RO "while true do redis.call('get', KEYS[1]) end" 1 $a"#,
     ] {
-        let mut door = door();
-        let (heavy, same, other) = (door.connect(1), door.connect(2), door.connect(3));
+        let (mut door, [heavy, same, other]) = door().with_clients();
         let before = terms(&door);
         let lines = [endless, "GET $a", "INCR $z", "SET $a whole; INCR $z"];
         let [endless, get, increment, first] =
             lines.map(|line| with_keys(&door, line).replace("; ", "\r\n"));
         assert_eq!(door.say(other, &first), "+OK :1");
-        door.ask(heavy, &endless);
-        door.pass(10);
+        door.ask_and_pass(heavy, &endless, 10);
         door.ask(same, &get);
-        door.ask(other, &increment);
-        door.pass(20);
+        door.ask_and_pass(other, &increment, 20);
         assert_eq!([heavy, same, other].map(|client| door.heard(client)), ["", "", ":2"]);
         door.settle();
         assert!(door.heard(heavy).starts_with("-ERR Script exceeded the limit"));
@@ -58,8 +55,7 @@ fn a_call_that_outlasts_the_patience_of_its_node_is_answered() {
     }
     door.pass(100);
     door.ask(writer, &with_keys(&door, "INCR $a"));
-    door.ask(reader, &with_keys(&door, "EXISTS $a"));
-    door.pass(5_500);
+    door.ask_and_pass(reader, &with_keys(&door, "EXISTS $a"), 5_500);
     assert_eq!(door.heard(writer), "");
     door.settle();
     let heard = [heavy, writer, reader].map(|client| door.heard(client));
@@ -68,30 +64,25 @@ fn a_call_that_outlasts_the_patience_of_its_node_is_answered() {
 
 #[test]
 fn others_are_served_while_a_library_is_loaded() {
-    let mut door = Door::new(1, true);
-    let (loader, other) = (door.connect(1), door.connect(2));
+    let (mut door, [loader, other]) = Door::new(1, true).with_clients();
     door.say(other, "SET key value");
     let library = r"#!lua name=slow\nfor i = 1, 2e7 do end redis.register_function('f', function() return 7 end)";
     door.ask(loader, &format!("FUNCTION LOAD \"{library}\"\r\nFCALL f 0"));
-    door.ask(other, "GET key");
-    door.pass(10);
+    door.ask_and_pass(other, "GET key", 10);
     assert_eq!([loader, other].map(|client| door.heard(client)), ["", "$5 value"]);
-    door.settle();
-    assert_eq!(door.heard(loader), "$4 slow :7");
+    assert_eq!(door.hear_all(loader), "$4 slow :7");
 }
 
 #[test]
 fn reads_are_answered_between_long_calls() {
-    let mut door = door();
-    let (writer, reader) = (door.connect(1), door.connect(2));
+    let (mut door, [writer, reader]) = door().with_clients();
     let script = with_keys(
         &door,
         r#"EVAL "for i = 1, 300000 do end return redis.call('incr', KEYS[1])" 1 $a"#,
     );
     let writers: Vec<_> = (3..9).map(|client| door.connect(client)).chain([writer]).collect();
     for &writer in &writers {
-        door.ask(writer, &script);
-        door.pass(3);
+        door.ask_and_pass(writer, &script, 3);
     }
     door.ask(reader, &with_keys(&door, "GET $a"));
     for _ in 0..12 {
@@ -105,18 +96,15 @@ fn reads_are_answered_between_long_calls() {
 
 #[test]
 fn a_leader_that_dies_in_a_call_leaves_it_to_the_others() {
-    let mut door = door();
-    let client = door.connect(1);
+    let (mut door, client) = door().with_client();
     let script = r#"EVAL "redis.call('incr', KEYS[1]) for i = 1, 2e6 do end return redis.call('incr', KEYS[1])" 1 $z"#;
-    door.ask(client, &with_keys(&door, script));
-    door.pass(20);
+    door.ask_and_pass(client, &with_keys(&door, script), 20);
     let key = with_keys(&door, "$z");
     let group = door.cluster.map().group_of(sunstar::base::Slot::of_key(key.as_bytes()));
     let leader = door.cluster.leader(group).expect("it has one");
     assert_ne!(leader, door.gateway.view().node);
     door.crash(leader);
-    door.settle();
-    assert_eq!(door.heard(client), ":2");
+    assert_eq!(door.hear_all(client), ":2");
     play(&mut door, "1 GET $z => $1 2");
 }
 
@@ -125,8 +113,7 @@ fn a_transaction_whose_reply_fits_no_frame_runs_once() {
     for (version, start) in
         [(ClusterVersion::THIRD, "-UNCERTAIN"), (ClusterVersion::FOURTH, "*3 :1")]
     {
-        let mut door = Door::of_version(1, true, version);
-        let client = door.connect(1);
+        let (mut door, client) = Door::of_version(1, true, version).with_client();
         for (key, size) in [("a", 1_000_000), ("b", 950_000), ("c", 1_000_000), ("d", 1_000_000)] {
             door.say(client, &format!("SETRANGE {{u}}{key} {} x", size - 1));
         }
@@ -141,8 +128,7 @@ fn a_transaction_whose_reply_fits_no_frame_runs_once() {
 
 #[test]
 fn a_short_log_that_is_long_to_replay_gets_a_snapshot() {
-    let mut door = door();
-    let client = door.connect(1);
+    let (mut door, client) = door().with_client();
     let mut snapshots_after = |steps: u32| {
         let call = format!(r#"EVAL "for i = 1, {steps} do end redis.call('incr', 'a')" 1 a"#);
         for _ in 0..25 {

@@ -1,7 +1,6 @@
 //! Restarts from logs whose payloads stay on the disk until they are applied.
 
 use sunstar::base::{GroupId, NodeId};
-use sunstar::wire::client::OperationKind;
 
 use super::client::{Client, key_of};
 use super::cluster::Cluster;
@@ -30,15 +29,14 @@ fn fill(cluster: &mut Cluster, groups: u32) -> Vec<(GroupId, String)> {
     let write = |number: usize| {
         let (group, client) = &mut clients[number % groups as usize];
         let key = key_of(cluster, *group, &format!("k{number}-"));
-        client.write(cluster, OperationKind::Put, &key, &value(number));
+        client.put(cluster, &key, &value(number));
         (*group, key)
     };
     (0..WRITES).map(write).collect()
 }
 
 fn assert_all_there(cluster: &mut Cluster, keys: &[(GroupId, String)]) {
-    cluster.run_until(5_000, Cluster::is_settled_and_up);
-    cluster.assert_replicas_agree();
+    cluster.assert_all_converge(5_000);
     for (number, (group, key)) in keys.iter().enumerate() {
         let read = Client::reader(100 + number as u64, *group).get(cluster, key);
         assert!(read == Some(value(number)), "write {number}");
@@ -73,12 +71,8 @@ fn a_leader_sends_entries_that_it_has_not_loaded() {
     let mut cluster = cluster(3, 1);
     cluster.crash(NodeId(3));
     let keys = fill(&mut cluster, 1);
-    for id in [NodeId(1), NodeId(2)] {
-        cluster.crash(id);
-    }
-    for id in [NodeId(1), NodeId(3)] {
-        cluster.start(id);
-    }
+    cluster.crash_each([NodeId(1), NodeId(2)]);
+    cluster.start_each([NodeId(1), NodeId(3)]);
     cluster.run_until(5_000, |cluster| cluster.brief(NodeId(3))[0].keys == WRITES as u64);
     assert_eq!(cluster.status(NodeId(3)).snapshots, 0);
     cluster.start(NodeId(2));

@@ -68,7 +68,7 @@ fn is_at_rest(cluster: &Cluster) -> bool {
 
 fn write(cluster: &mut Cluster, group: GroupId, key: &str, value: &[u8]) {
     let mut client = Client::open(cluster, cluster.now.0, group);
-    assert_eq!(client.write(cluster, OperationKind::Put, key, value).status, Status::Ok);
+    assert_eq!(client.put(cluster, key, value).status, Status::Ok);
 }
 
 fn place(cluster: &mut Cluster, group: GroupId, voters: [NodeId; 3]) {
@@ -151,7 +151,7 @@ impl Past {
             if lags.iter().any(|lag| lag.0 == group) {
                 recover(&mut cluster, group);
             } else {
-                start(&mut cluster, group);
+                cluster.start_each(members(group));
             }
         }
         cluster
@@ -161,12 +161,6 @@ impl Past {
 fn recover(cluster: &mut Cluster, group: GroupId) {
     cluster.force(survivor(group), &[group], &[]);
     cluster.start(survivor(group));
-}
-
-fn start(cluster: &mut Cluster, group: GroupId) {
-    for id in members(group) {
-        cluster.start(id);
-    }
 }
 
 /// What a group answers for the key, if it does.
@@ -312,7 +306,7 @@ fn the_slots_of_an_abandoned_group_begin_empty() {
     let mut past = Past::new();
     past.move_to(B, b"1");
     let mut cluster = past.after_loss(&[], 0);
-    start(&mut cluster, META);
+    cluster.start_each(members(META));
     cluster.force(survivor(A), &[A], &[B]);
     cluster.start(survivor(A));
     assert_eq!(reconciled(&mut cluster, "abandoned"), None);
@@ -355,15 +349,13 @@ fn a_group_with_lanes_keeps_what_every_lane_has() {
     });
     let mut client = Client::open(&mut cluster, 1, B);
     for lane in 0..3 {
-        client.sequence += 1;
-        let frame = client.frame(OperationKind::Append, KEY, b"x");
         let node = cluster.leader(B.with_lane(lane)).expect("it takes part");
-        let connection = client.send(&mut cluster, node, &frame);
+        let connection = client.send_write(&mut cluster, node, OperationKind::Append, KEY, b"x");
         let reply = Client::answer(&mut cluster, connection, ROUNDS).expect("answered");
         assert_eq!(reply.outcome, Outcome::Ok);
     }
     cluster.run_rounds(30);
-    cluster.ids().into_iter().for_each(|id| cluster.crash(id));
+    cluster.crash_each(cluster.ids());
     cluster.force(NodeId(1), &[META, A, B], &[]);
     cluster.start(NodeId(1));
     assert_eq!(reconciled(&mut cluster, "lanes").as_deref(), Some(&b"xxx"[..]));
@@ -373,12 +365,11 @@ fn a_group_with_lanes_keeps_what_every_lane_has() {
 #[test]
 fn a_cluster_of_an_older_version_serves_at_once() {
     let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, 3);
-    cluster.before_the_first_start();
     cluster.older.insert(NodeId(1));
-    start(&mut cluster, META);
+    cluster.restart_blank();
     write(&mut cluster, A, KEY, b"0");
     cluster.run_rounds(30);
-    cluster.ids().into_iter().for_each(|id| cluster.crash(id));
+    cluster.crash_each(cluster.ids());
     cluster.force(NodeId(1), &[META, A], &[]);
     cluster.start(NodeId(1));
     assert_eq!(Client::reader(1, A).get(&mut cluster, KEY).as_deref(), Some(&b"0"[..]));
@@ -388,9 +379,8 @@ fn a_cluster_of_an_older_version_serves_at_once() {
 #[test]
 fn survivors_that_missed_the_upgrade_are_reconciled_too() {
     let mut cluster = Cluster::new(6, 4, SEGMENT_BYTES, 4);
-    cluster.before_the_first_start();
     cluster.older.insert(NodeId(6));
-    (1..=6).for_each(|id| cluster.start(NodeId(id)));
+    cluster.restart_blank();
     write(&mut cluster, A, KEY, b"0");
     cluster.run_rounds(300);
     let early = cluster.disk(NodeId(1)).clone();
@@ -403,7 +393,7 @@ fn survivors_that_missed_the_upgrade_are_reconciled_too() {
         is_upgraded && servers(cluster) == [taker] && is_at_rest(cluster)
     });
     write(&mut cluster, taker, KEY, b"1");
-    cluster.ids().into_iter().for_each(|id| cluster.crash(id));
+    cluster.crash_each(cluster.ids());
     *cluster.disk_mut(NodeId(1)) = early;
     cluster.force(NodeId(1), &[META, A], &[]);
     for info in cluster.map().groups.clone().iter().filter(|info| info.id != A) {

@@ -6,9 +6,8 @@ use sunstar::wire::client::OperationKind;
 use sunstar_testbed::extent;
 
 use super::client::{Client, key_of};
-use super::cluster::{Cluster, Faults};
+use super::cluster::{Cluster, Faults, G1};
 
-const G1: GroupId = GroupId(1);
 /// Small: logs are given up and snapshots sent.
 const SEGMENT_BYTES: usize = 128 << 10;
 
@@ -46,8 +45,7 @@ fn administer(cluster: &mut Cluster, node: u64, operation: &GroupOperation) {
 fn a_group_moves_to_three_other_nodes_and_the_old_ones_hold_nothing() {
     let mut cluster = six_nodes(11);
     assert_eq!(hosts(&cluster), [1, 2, 3]);
-    let mut client = Client::open(&mut cluster, 1, G1);
-    let key = key_of(&cluster, G1, "k");
+    let (mut client, key) = Client::with_key(&mut cluster, G1);
     client.append_times(&mut cluster, &key, 300, &[b'x'; 1_000]);
     // Any node can be asked, of the group or not.
     administer(&mut cluster, 6, &set(&[4, 5, 6]));
@@ -63,7 +61,7 @@ fn a_group_moves_to_three_other_nodes_and_the_old_ones_hold_nothing() {
         assert_eq!(cluster.survivors(node), groups, "{node}");
         cluster.start(node);
     }
-    cluster.run_until(5_000, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
+    cluster.await_led(5_000, 1);
     assert_eq!(hosts(&cluster), [4, 5, 6]);
     client.append_times(&mut cluster, &key, 3, b"z");
 
@@ -112,8 +110,7 @@ fn every_node_knows_where_the_group_went() {
 fn a_node_added_by_an_entry_that_is_lost_learns_of_it() {
     let (mut cluster, added) = (six_nodes(15), NodeId(4));
     let old = cluster.leader(G1).expect("it is settled");
-    let others: Vec<_> = (1..=3).map(NodeId).filter(|&node| node != old).collect();
-    cluster.cuts.extend(others.iter().flat_map(|&other| [(old, other), (other, old)]));
+    cluster.cut_off(old, (1..=3).map(NodeId).filter(|&node| node != old));
     _ = cluster.administer(old, G1, GroupOperation::Add { node: added, learner: true });
     cluster.run_until(1_000, |cluster| {
         cluster.brief(added).iter().any(|group| group.last_index > group.commit_index)
@@ -130,7 +127,7 @@ fn a_node_added_by_an_entry_that_is_lost_learns_of_it() {
 #[test]
 fn a_voter_that_left_does_not_lead_by_a_configuration_of_before() {
     let (mut cluster, left) = (Cluster::new(3, 1, 16 << 20, 16), NodeId(1));
-    cluster.run_until(1_000, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
+    cluster.await_led(1_000, 1);
     administer(&mut cluster, 1, &set(&[1]));
     cluster.run_until(5_000, |cluster| hosts(cluster) == [1] && cluster.is_settled());
     let mut client = Client::open(&mut cluster, 1, G1);
@@ -186,8 +183,7 @@ fn members_change_under_faults_and_nothing_is_lost() {
         let mut cluster = six_nodes(seed);
         cluster.live_segments_max = 3;
         let mut random = fastrand::Rng::with_seed(seed);
-        let mut client = Client::open(&mut cluster, 1, G1);
-        let key = key_of(&cluster, G1, "k");
+        let (mut client, key) = Client::with_key(&mut cluster, G1);
         let mut expected = Vec::new();
         for _ in 0..12 {
             cluster.faults = Faults { lost_percent: 3, doubled_percent: 3, delay_max: 5 };

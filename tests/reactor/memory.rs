@@ -10,13 +10,11 @@ use sunstar::wire::client::{BY_SLOT, Operation, OperationKind, Outcome, RequestB
 use tracing::Level;
 
 use super::client::{Client, reply_of};
-use super::cluster::Cluster;
+use super::cluster::{Cluster, G1, G2};
 use super::logged::logged;
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
-const G1: GroupId = GroupId(1);
-const G2: GroupId = GroupId(2);
 const ONE: NodeId = NodeId(1);
 const THREE: NodeId = NodeId(3);
 const ROUNDS: usize = 10_000;
@@ -27,9 +25,8 @@ const SESSIONS_BYTES: u64 = 16 * KIB;
 /// A cluster whose nodes have so much memory.
 fn started(nodes: u64, groups: u32, memory: u64) -> Cluster {
     let mut cluster = Cluster::new(nodes, groups, 8 << 20, 1);
-    cluster.before_the_first_start();
     cluster.memory_max = memory;
-    (1..=nodes).for_each(|node| cluster.start(NodeId(node)));
+    cluster.restart_blank();
     cluster.run_until(ROUNDS, is_ready);
     cluster
 }
@@ -55,10 +52,6 @@ fn restart_with(cluster: &mut Cluster, node: NodeId, memory: u64) {
 
 fn state(cluster: &Cluster, node: NodeId) -> u64 {
     cluster.brief_status(node).state_bytes
-}
-
-fn pass(cluster: &mut Cluster, rounds: usize) {
-    cluster.run_rounds(rounds);
 }
 
 /// A client that makes values by commands of a few bytes, and sends again what is put off.
@@ -93,7 +86,7 @@ impl Writer {
         self.client.sequence += 1;
         let Client { group, session, sequence, .. } = self.client;
         let (sequence, kind) = (Sequence(sequence), OperationKind::Call);
-        cluster.run_until(ROUNDS, |cluster| cluster.leader(group).is_some());
+        cluster.await_leader(ROUNDS, group);
         let node = self.node.or_else(|| cluster.leader(group)).expect("waited for");
         self.client.send(cluster, node, &|request, out| {
             let mut builder = RequestBuilder::new();
@@ -173,10 +166,16 @@ fn race(cluster: &mut Cluster, writers: &mut [Writer], memory: u64) {
     panic!("nobody is refused");
 }
 
+/// Starts a cluster, and returns it with a writer of the first group.
+fn with_writer(nodes: u64, groups: u32, memory: u64) -> (Cluster, Writer) {
+    let mut cluster = started(nodes, groups, memory);
+    let writer = Writer::new(&mut cluster, G1);
+    (cluster, writer)
+}
+
 #[test]
 fn a_command_that_adds_a_few_bytes_to_full_memory_is_answered() {
-    let mut cluster = started(1, 1, MIB);
-    let mut writer = Writer::new(&mut cluster, G1);
+    let (mut cluster, mut writer) = with_writer(1, 1, MIB);
     for bytes in [100 * KIB, 10 * KIB, KIB] {
         while writer.make(&mut cluster, bytes) {}
     }
@@ -229,7 +228,7 @@ fn groups_with_lanes_do_not_take_turns_at_the_last_room_for_ever() {
     filler.fill(&mut cluster, 400);
     for key in &filler.keys[..5] {
         filler.client.write(&mut cluster, OperationKind::Delete, key, b"");
-        pass(&mut cluster, 200);
+        cluster.run_rounds(200);
         race(&mut cluster, &mut writers, 4 * MIB);
     }
 }
@@ -242,7 +241,7 @@ fn what_one_group_frees_another_gets() {
     assert!(state(&cluster, ONE) > 3_800 * KIB);
     assert!(!other.make(&mut cluster, 300 * KIB));
     one.delete_all(&mut cluster);
-    pass(&mut cluster, 60);
+    cluster.run_rounds(60);
     assert!(!cluster.brief_status(ONE).memory_full);
     assert!(other.fill(&mut cluster, 400) >= count - 1);
 }
@@ -262,24 +261,21 @@ fn the_smallest_member_counts_while_it_is_up() {
 
 #[test]
 fn a_silent_member_does_not_stop_writes() {
-    let mut cluster = started(3, 1, 8 * MIB);
-    let mut writer = Writer::new(&mut cluster, G1);
+    let (mut cluster, mut writer) = with_writer(3, 1, 8 * MIB);
     cluster.cuts.extend([(THREE, ONE), (THREE, NodeId(2))]);
     assert_eq!(writer.fill(&mut cluster, 50), 50);
 }
 
 #[test]
 fn ordinary_writes_are_not_put_off() {
-    let mut cluster = started(3, 2, 32 * MIB);
-    let mut writer = Writer::new(&mut cluster, G1);
+    let (mut cluster, mut writer) = with_writer(3, 2, 32 * MIB);
     assert_eq!(writer.fill(&mut cluster, 200), 200);
     assert_eq!(writer.put_off, 0);
 }
 
 #[test]
 fn a_member_without_room_stalls_and_goes_on_with_a_smaller_state() {
-    let mut cluster = started(3, 1, 64 * MIB);
-    let mut writer = Writer::new(&mut cluster, G1);
+    let (mut cluster, mut writer) = with_writer(3, 1, 64 * MIB);
     cluster.crash(THREE);
     assert_eq!(writer.fill(&mut cluster, 200), 200);
     restart_with(&mut cluster, THREE, 2 * MIB);
@@ -304,7 +300,7 @@ fn a_core_that_waits_for_its_first_portion_reports_no_lack_of_memory() {
     }
     cluster.loading.insert(THREE);
     cluster.start(THREE);
-    let errors = logged(Level::ERROR, || pass(&mut cluster, 1_000));
+    let errors = logged(Level::ERROR, || cluster.run_rounds(1_000));
     assert_eq!(errors, [""; 0]);
     let replica = cluster.brief(THREE).remove(0);
     assert!(replica.stalled, "it takes no entries that it cannot apply");
@@ -333,14 +329,13 @@ fn a_node_replays_what_it_has_promised_and_no_more() {
     }
     assert!(!one.make(&mut cluster, KIB), "it holds more than it may now");
     other.delete_all(&mut cluster);
-    pass(&mut cluster, 60);
+    cluster.run_rounds(60);
     assert!(one.make(&mut cluster, KIB));
 }
 
 #[test]
 fn slots_arrive_only_as_far_as_every_member_has_room() {
-    let mut cluster = started(3, 2, 16 * MIB);
-    let mut writer = Writer::new(&mut cluster, G1);
+    let (mut cluster, mut writer) = with_writer(3, 2, 16 * MIB);
     assert!(writer.make(&mut cluster, 1_000 * KIB));
     let slot = Slot::of_key(writer.keys[0].as_bytes()).number();
     // It cannot hold the slot in both groups at once.
@@ -348,7 +343,7 @@ fn slots_arrive_only_as_far_as_every_member_has_room() {
     cluster.run_until(ROUNDS, is_ready);
     assert_ne!(cluster.leader(G2), Some(THREE));
     cluster.governed(ONE, &PlacementOperation::Move { slots: vec![(slot, slot)], to: G2 });
-    pass(&mut cluster, 1_000);
+    cluster.run_rounds(1_000);
     assert_eq!(cluster.brief(ONE)[1].keys, 0);
     // Later rounds replace what has arrived, so it needs no room for a third copy.
     restart_with(&mut cluster, THREE, 2_600 * KIB);
@@ -357,8 +352,7 @@ fn slots_arrive_only_as_far_as_every_member_has_room() {
 
 #[test]
 fn a_slot_moves_while_it_grows_with_every_turn() {
-    let mut cluster = started(3, 2, 64 * MIB);
-    let mut writer = Writer::new(&mut cluster, G1);
+    let (mut cluster, mut writer) = with_writer(3, 2, 64 * MIB);
     let key = writer.keys[0].clone();
     writer.keys = (0..1_000).map(|number| format!("{{{key}}}{number}")).collect();
     assert_eq!(writer.fill(&mut cluster, 10), 10);
@@ -373,15 +367,14 @@ fn a_slot_moves_while_it_grows_with_every_turn() {
 
 #[test]
 fn a_slot_without_room_for_a_long_last_round_moves_once_it_is_left_alone() {
-    let mut cluster = started(3, 2, 16 * MIB);
-    let mut writer = Writer::new(&mut cluster, G1);
+    let (mut cluster, mut writer) = with_writer(3, 2, 16 * MIB);
     let key = writer.keys[0].clone();
     let slot = Slot::of_key(key.as_bytes()).number();
     let mut overwrite = |cluster: &mut Cluster, letter: u8| {
         // Values of about a piece each: the slot is written faster than it is copied.
         for part in 0..4 {
             let (key, value) = (format!("{{{key}}}{part}"), vec![letter; 250 << 10]);
-            let mut put = || writer.client.write(cluster, OperationKind::Put, &key, &value).status;
+            let mut put = || writer.client.put(cluster, &key, &value).status;
             assert!((0..10).any(|_| put() == Status::Ok));
         }
     };

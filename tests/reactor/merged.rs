@@ -10,11 +10,10 @@ use sunstar_testbed::extent;
 
 use super::birth::map_told;
 use super::client::Client;
-use super::cluster::{Cluster, Faults};
+use super::cluster::{Cluster, Faults, G1};
 use super::front_door::Door;
 use super::governance::add_node;
 
-const G1: GroupId = GroupId(1);
 /// The group with three lanes.
 const G2: GroupId = GroupId(2);
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
@@ -58,6 +57,13 @@ fn key(cluster: &Cluster, prefix: &str) -> String {
     keys.next().expect("half of all keys are the group's")
 }
 
+/// Starts a cluster, and returns it with a client and a key of the group that has lanes.
+fn with_client(segment_bytes: usize, seed: u64) -> (Cluster, Client, String) {
+    let mut cluster = started(segment_bytes, seed);
+    let (client, key) = (Client::open(&mut cluster, 1, G2), key(&cluster, "k"));
+    (cluster, client, key)
+}
+
 /// One write through a certain node, asked until it is done.
 fn write_at(
     cluster: &mut Cluster,
@@ -78,24 +84,10 @@ fn write_at(
     panic!("{node} never does it");
 }
 
-/// Demands that all nodes read the same.
-fn assert_read_everywhere(cluster: &mut Cluster, client: &mut Client, key: &str, value: &[u8]) {
-    for node in cluster.ids() {
-        let reply = client.read(cluster, node, key);
-        assert_eq!(reply.outcome, Outcome::Ok, "{node}");
-        assert_eq!(
-            String::from_utf8_lossy(&reply.answers[0].1),
-            String::from_utf8_lossy(value),
-            "{node}"
-        );
-    }
-}
-
 #[test]
 fn every_node_takes_writes_and_all_of_them_are_read_everywhere() {
-    let mut cluster = started(48 << 20, 1);
-    let mut client = Client::open(&mut cluster, 1, G2);
-    let (key, mut expected) = (key(&cluster, "k"), Vec::new());
+    let (mut cluster, mut client, key) = with_client(48 << 20, 1);
+    let mut expected = Vec::new();
     let mut last = 0;
     for (round, node) in (0..9_u8).zip(NODES.into_iter().cycle()) {
         let answer = write_at(&mut cluster, &mut client, node, &key, &[b'a' + round]);
@@ -103,16 +95,14 @@ fn every_node_takes_writes_and_all_of_them_are_read_everywhere() {
         assert_eq!((answer.status, answer.number), (Status::Ok, i64::from(round) + 1), "{node}");
         assert!(answer.index.0 > last, "one order: {answer:?} after {last}");
         last = answer.index.0;
-        assert_read_everywhere(&mut cluster, &mut client, &key, &expected);
+        client.assert_reads(&mut cluster, &key, &expected);
     }
     cluster.assert_converges(1_000);
 }
 
 #[test]
 fn a_command_that_is_sent_again_through_another_lane_is_done_once() {
-    let mut cluster = started(48 << 20, 2);
-    let mut client = Client::open(&mut cluster, 1, G2);
-    let key = key(&cluster, "k");
+    let (mut cluster, mut client, key) = with_client(48 << 20, 2);
     client.sequence += 1;
     let frame = client.frame(OperationKind::Increment, &key, &5_i64.to_le_bytes());
     // All at once, and each again.
@@ -131,9 +121,7 @@ fn a_command_that_is_sent_again_through_another_lane_is_done_once() {
 #[test]
 fn a_lost_leader_holds_the_others_up_until_its_lane_has_another() {
     for lost in NODES {
-        let mut cluster = started(48 << 20, 3 + lost.0);
-        let mut client = Client::open(&mut cluster, 1, G2);
-        let key = key(&cluster, "k");
+        let (mut cluster, mut client, key) = with_client(48 << 20, 3 + lost.0);
         for node in NODES {
             write_at(&mut cluster, &mut client, node, &key, b"x");
         }
@@ -158,7 +146,7 @@ fn a_lost_leader_holds_the_others_up_until_its_lane_has_another() {
         cluster.run_until(ROUNDS, is_whole);
         cluster.assert_replicas_agree();
         let expected = [&b"xxx"[..], &[b'y'; 10]].concat();
-        assert_read_everywhere(&mut cluster, &mut client, &key, &expected);
+        client.assert_reads(&mut cluster, &key, &expected);
     }
 }
 
@@ -166,9 +154,8 @@ fn a_lost_leader_holds_the_others_up_until_its_lane_has_another() {
 /// The state's snapshot covers the logs of all lanes, and each lane has a small one of its own.
 #[test]
 fn a_damaged_snapshot_of_the_state_or_of_a_lane_is_made_up_for() {
-    let mut cluster = started(64 << 10, 21);
-    let mut client = Client::open(&mut cluster, 1, G2);
-    let (key, mut expected, damaged) = (key(&cluster, "k"), Vec::new(), NODES[2]);
+    let (mut cluster, mut client, key) = with_client(64 << 10, 21);
+    let (mut expected, damaged) = (Vec::new(), NODES[2]);
     let mut nodes = NODES.into_iter().cycle();
     let mut write = |cluster: &mut Cluster| {
         let node = nodes.next().expect("a cycle");
@@ -190,15 +177,14 @@ fn a_damaged_snapshot_of_the_state_or_of_a_lane_is_made_up_for() {
             assert!(cluster.would_be_certain(damaged), "{lane}, after {written} writes");
         }
     }
-    assert_read_everywhere(&mut cluster, &mut client, &key, &expected);
+    client.assert_reads(&mut cluster, &key, &expected);
     cluster.assert_converges(ROUNDS);
 }
 
 #[test]
 fn all_of_it_comes_back_from_snapshots_and_logs() {
-    let mut cluster = started(1 << 20, 9);
-    let mut client = Client::open(&mut cluster, 1, G2);
-    let (key, big) = (key(&cluster, "k"), key(&cluster, "big"));
+    let (mut cluster, mut client, key) = with_client(1 << 20, 9);
+    let big = self::key(&cluster, "big");
     for round in 0..4 {
         for node in NODES.into_iter().cycle().take(12) {
             write_at(&mut cluster, &mut client, node, &big, &vec![b'v'; 90 << 10]);
@@ -209,7 +195,7 @@ fn all_of_it_comes_back_from_snapshots_and_logs() {
         cluster.restart_all();
         cluster.run_until(ROUNDS, is_whole);
         cluster.assert_replicas_agree();
-        assert_read_everywhere(&mut cluster, &mut client, &key, &vec![b'z'; 12 * (round + 1)]);
+        client.assert_reads(&mut cluster, &key, &vec![b'z'; 12 * (round + 1)]);
     }
     let covered = |node: NodeId| status(&cluster, node, G2).expect("here").snapshot_index.0 > 0;
     assert!(NODES.into_iter().all(covered), "no snapshot was taken");
@@ -242,15 +228,12 @@ fn a_log_that_is_long_to_replay_takes_no_lanes_snapshot_back() {
 #[test]
 fn a_node_that_was_away_for_long_gets_the_state_and_goes_on_with_all_lanes() {
     for away in NODES {
-        let mut cluster = started(1 << 20, 10 + away.0);
-        let mut client = Client::open(&mut cluster, 1, G2);
-        let (key, big) = (key(&cluster, "k"), key(&cluster, "big"));
+        let (mut cluster, mut client, key) = with_client(1 << 20, 10 + away.0);
+        let big = self::key(&cluster, "big");
         cluster.crash(away);
         let others: Vec<NodeId> = NODES.into_iter().filter(|node| *node != away).collect();
         for &node in others.iter().cycle().take(60) {
-            client.sequence += 1;
-            let frame = client.frame(OperationKind::Put, &big, &vec![b'v'; 300 << 10]);
-            let connection = client.send(&mut cluster, node, &frame);
+            let connection = client.send_put(&mut cluster, node, &big, &vec![b'v'; 300 << 10]);
             Client::answer(&mut cluster, connection, 2_000);
             write_at(&mut cluster, &mut client, node, &key, b"w");
         }
@@ -261,7 +244,7 @@ fn a_node_that_was_away_for_long_gets_the_state_and_goes_on_with_all_lanes() {
         assert!(snapshot.0 > 0, "it was sent a state");
         write_at(&mut cluster, &mut client, away, &key, b"!");
         let expected = [&[b'w'; 60][..], b"!"].concat();
-        assert_read_everywhere(&mut cluster, &mut client, &key, &expected);
+        client.assert_reads(&mut cluster, &key, &expected);
     }
 }
 
@@ -269,18 +252,15 @@ fn a_node_that_was_away_for_long_gets_the_state_and_goes_on_with_all_lanes() {
 #[test]
 fn nobody_leaves_before_those_who_stay_have_the_state() {
     for seed in 20..extent(21, 24) {
-        let mut cluster = started(1 << 20, seed);
-        let mut client = Client::open(&mut cluster, 1, G2);
-        let (key, big) = (key(&cluster, "k"), key(&cluster, "big"));
+        let (mut cluster, mut client, key) = with_client(1 << 20, seed);
+        let big = self::key(&cluster, "big");
         let leader = cluster.leader(G2).expect("it is whole");
         let others: Vec<NodeId> = NODES.into_iter().filter(|node| *node != leader).collect();
         let (stays, writer) = (others[0], others[1]);
         // The writer hears how far all lanes are, or could not answer.
         cluster.cuts.insert((writer, stays));
         for _ in 0..60 {
-            client.sequence += 1;
-            let frame = client.frame(OperationKind::Put, &big, &vec![b'v'; 300 << 10]);
-            let connection = client.send(&mut cluster, writer, &frame);
+            let connection = client.send_put(&mut cluster, writer, &big, &vec![b'v'; 300 << 10]);
             Client::answer(&mut cluster, connection, 2_000);
             write_at(&mut cluster, &mut client, writer, &key, b"w");
         }
@@ -316,9 +296,7 @@ fn each_node_tells_clients_to_write_to_it() {
 /// Slots move between a group with one leader and one with several, like between any two.
 #[test]
 fn slots_move_there_and_back() {
-    let mut cluster = started(48 << 20, 20);
-    let mut client = Client::open(&mut cluster, 1, G2);
-    let key = key(&cluster, "k");
+    let (mut cluster, mut client, key) = with_client(48 << 20, 20);
     write_at(&mut cluster, &mut client, NODES[1], &key, b"here");
     let slot = Slot::of_key(key.as_bytes());
     for (to, value) in [(G1, &b"here and there"[..]), (G2, b"here and there and here")] {
@@ -333,7 +311,7 @@ fn slots_move_there_and_back() {
         let more = if to == G1 { &b" and there"[..] } else { b" and here" };
         let leader = cluster.leader(to).expect("it serves");
         write_at(&mut cluster, &mut client, leader, &key, more);
-        assert_read_everywhere(&mut cluster, &mut client, &key, value);
+        client.assert_reads(&mut cluster, &key, value);
     }
 }
 
@@ -352,10 +330,8 @@ fn a_group_at_rest_costs_nothing() {
 #[test]
 fn storms() {
     for seed in 30..extent(32, 36) {
-        let mut cluster = started(1 << 20, seed);
+        let (mut cluster, mut client, key) = with_client(1 << 20, seed);
         let mut random = fastrand::Rng::with_seed(seed);
-        let mut client = Client::open(&mut cluster, 1, G2);
-        let key = key(&cluster, "k");
         cluster.faults = Faults { lost_percent: 3, doubled_percent: 3, delay_max: 3 };
         let mut number = 0;
         for round in 0..40 {
@@ -363,12 +339,8 @@ fn storms() {
             match random.u32(0..8) {
                 0 if ids.len() == 3 => cluster.crash(ids[random.usize(..3)]),
                 1 => cluster.restart_all(),
-                2..=4 => {
-                    for node in NODES.into_iter().filter(|node| !ids.contains(node)) {
-                        cluster.start(node);
-                    }
-                }
-                _ => (0..random.usize(..100)).for_each(|_| cluster.round()),
+                2..=4 => cluster.start_stopped(),
+                _ => cluster.run_rounds(random.usize(..100)),
             }
             let ids = cluster.ids();
             let node = ids[random.usize(..ids.len())];
@@ -381,12 +353,10 @@ fn storms() {
             );
         }
         cluster.faults = Faults::default();
-        for node in NODES.into_iter().filter(|node| !cluster.is_up(*node)).collect::<Vec<_>>() {
-            cluster.start(node);
-        }
+        cluster.start_stopped();
         cluster.run_until(20_000, is_whole);
         cluster.assert_replicas_agree();
-        assert_read_everywhere(&mut cluster, &mut client, &key, number.to_string().as_bytes());
+        client.assert_reads(&mut cluster, &key, number.to_string().as_bytes());
     }
 }
 
@@ -408,15 +378,10 @@ fn write_somewhere(cluster: &mut Cluster, client: &mut Client, first: NodeId, ke
 
 #[test]
 fn a_key_that_another_lane_takes_after_an_outage_lives_its_time() {
-    let mut cluster = started(8 << 20, 31);
-    let (mut client, key) = (Client::open(&mut cluster, 1, G2), key(&cluster, "k"));
-    for node in NODES {
-        cluster.crash(node);
-    }
+    let (mut cluster, mut client, key) = with_client(8 << 20, 31);
+    cluster.crash_each(NODES);
     cluster.now.0 += 3_600_000_000;
-    for node in NODES {
-        cluster.start(node);
-    }
+    cluster.start_each(NODES);
     // From the first moment in which a lane takes commands.
     let mut asked = Vec::new();
     for round in 0..60 {
@@ -450,11 +415,7 @@ fn tell_members(cluster: &mut Cluster, node: NodeId, voters: &[NodeId], committe
 
 fn voters_of(cluster: &mut Cluster, lane: GroupId) -> Vec<NodeId> {
     let leader = cluster.leader(lane).expect("it is led");
-    cluster
-        .administer(leader, lane, GroupOperation::Members {})
-        .expect("answered")
-        .expect("led")
-        .voters
+    cluster.members(leader, lane).expect("led").voters
 }
 
 /// A restarted replica knows only its snapshot to be committed, with the members of that time.

@@ -1,9 +1,8 @@
 //! Nodes with nothing to do, and nodes whose loss is known.
 
 use sunstar::base::GroupId;
-use sunstar::wire::client::{OperationKind, Outcome};
 
-use super::client::{Client, key_of};
+use super::client::Client;
 use super::cluster::Cluster;
 
 const GROUPS: u32 = 12;
@@ -26,13 +25,9 @@ fn a_cluster_without_work_sends_nothing_and_sleeps() {
     assert!(cluster.sent.is_empty(), "{:?}", cluster.sent);
     // It wakes for work, and falls asleep after it.
     let group = GroupId(3);
-    let mut client = Client::open(&mut cluster, 1, group);
-    let key = key_of(&cluster, group, "k");
-    client.write(&mut cluster, OperationKind::Put, &key, b"v");
-    for node in cluster.ids() {
-        let reply = client.read(&mut cluster, node, &key);
-        assert_eq!((reply.outcome, &reply.answers[0].1[..]), (Outcome::Ok, &b"v"[..]), "{node}");
-    }
+    let (mut client, key) = Client::with_key(&mut cluster, group);
+    client.put(&mut cluster, &key, b"v");
+    client.assert_reads(&mut cluster, &key, b"v");
     // After half a second the log is sealed, and timers that were set run out.
     cluster.run_until(10 * TIMEOUT, |cluster| cluster.sleeps());
     assert!(cluster.is_settled());
@@ -59,7 +54,6 @@ fn a_killed_leader_is_replaced_well_before_an_election_timeout() {
         groups.clone().all(|group| cluster.leader(GroupId(group)).is_some_and(|node| node != lost))
     };
     cluster.run_until(TIMEOUT / 2, led);
-    let mut client = Client::open(&mut cluster, 1, group);
-    let key = key_of(&cluster, group, "k");
-    client.write(&mut cluster, OperationKind::Put, &key, b"v");
+    let (mut client, key) = Client::with_key(&mut cluster, group);
+    client.put(&mut cluster, &key, b"v");
 }

@@ -43,10 +43,15 @@ mod working_memory;
 
 use super::front_door::Door;
 
+/// Runs a `Door::script` as the only client of a single node that does not forward.
+fn assert_script(lines: &str) {
+    let (mut door, client) = Door::new(1, false).with_client();
+    door.script(client, lines);
+}
+
 #[test]
 fn strings() {
-    let mut door = Door::new(1, false);
-    let client = door.connect(1);
+    let (mut door, client) = Door::new(1, false).with_client();
     // Until the group goes by the newest version of the cluster, some answers are those of before.
     let is_amended = |door: &mut Door| door.say(client, "INCRBYFLOAT {t}f inf").contains("NaN");
     assert!((0..1_000).any(|_| is_amended(&mut door) || {
@@ -100,10 +105,7 @@ fn strings() {
 
 #[test]
 fn bits() {
-    let mut door = Door::new(1, false);
-    let client = door.connect(1);
-    door.script(
-        client,
+    assert_script(
         "SETBIT {t}b 7 1 => :0
          SETBIT {t}b 7 2 => -ERR bit is not an integer or out of range
          SETBIT {t}b -1 1 => -ERR bit offset is not an integer or out of range
@@ -136,10 +138,7 @@ fn bits() {
 
 #[test]
 fn keys_and_how_long_they_stay() {
-    let mut door = Door::new(1, false);
-    let client = door.connect(1);
-    door.script(
-        client,
+    assert_script(
         "SET {t}a v => +OK
          EXISTS {t}a {t}a {t}no => :2
          TOUCH {t}a {t}no => :1
@@ -184,8 +183,7 @@ fn keys_and_how_long_they_stay() {
 /// Nulls, maps and numbers have forms of their own there.
 #[test]
 fn replies_in_resp3() {
-    let mut door = Door::new(1, false);
-    let client = door.connect(1);
+    let (mut door, client) = Door::new(1, false).with_client();
     assert!(door.say(client, "HELLO 3").starts_with("%7 "));
     door.script(
         client,
@@ -202,10 +200,7 @@ fn replies_in_resp3() {
 
 #[test]
 fn what_is_known_of_a_key() {
-    let mut door = Door::new(1, false);
-    let client = door.connect(1);
-    door.script(
-        client,
+    assert_script(
         "SET {t}a 12 => +OK
          OBJECT ENCODING {t}a => $3 int
          object encoding {t}none => $-1
@@ -220,8 +215,7 @@ fn what_is_known_of_a_key() {
 /// As Redis counts them: what is only written to is not looked up.
 #[test]
 fn keys_that_are_looked_up_are_counted() {
-    let mut door = Door::new(1, false);
-    let client = door.connect(1);
+    let (mut door, client) = Door::new(1, false).with_client();
     let mut count = |commands: &str| {
         door.say(client, "CONFIG RESETSTAT");
         door.say(client, commands);
@@ -242,10 +236,7 @@ fn keys_that_are_looked_up_are_counted() {
 
 #[test]
 fn transactions() {
-    let mut door = Door::new(1, false);
-    let client = door.connect(1);
-    door.script(
-        client,
+    assert_script(
         "EXEC => -ERR EXEC without MULTI
          DISCARD => -ERR DISCARD without MULTI
          MULTI => +OK
@@ -298,8 +289,7 @@ fn transactions() {
 /// Each is answered in its place, and sees what was queued before it.
 #[test]
 fn transactions_with_commands_that_have_no_key() {
-    let mut door = Door::new(1, false);
-    let client = door.connect(1);
+    let (mut door, client) = Door::new(1, false).with_client();
     door.script(
         client,
         "CLIENT SETNAME me => +OK
@@ -390,10 +380,8 @@ fn watched_keys() {
 
 #[test]
 fn what_is_sent_twice_with_once_happens_once() {
-    let mut door = Door::new(1, false);
-    let client = door.connect(1);
-    let session = door.say(client, "SESSION OPEN");
-    let session = session.split(' ').nth(1).expect("a token").to_owned();
+    let (mut door, client) = Door::new(1, false).with_client();
+    let session = door.open_session(client);
     let lines = "ONCE k TOKEN 1 INCR k => :1
          ONCE k TOKEN 1 INCR k => :1
          ONCE k TOKEN 2 incrby k 5 => :6
@@ -416,8 +404,7 @@ fn what_is_sent_twice_with_once_happens_once() {
 
 #[test]
 fn the_keys_of_all_slots() {
-    let mut door = Door::new(1, false);
-    let client = door.connect(1);
+    let (mut door, client) = Door::new(1, false).with_client();
     door.script(
         client,
         "DBSIZE => :0
@@ -470,8 +457,7 @@ fn the_keys_of_all_slots() {
 /// Keys that no single entry can concern are refused before anything is done.
 #[test]
 fn keys_of_several_slots() {
-    let mut door = Door::new(1, false);
-    let client = door.connect(1);
+    let (mut door, client) = Door::new(1, false).with_client();
     let cross_slot = "-CROSSSLOT Keys in request don't hash to the same slot";
     for command in
         ["MGET a b", "MSET a 1 b 2", "DEL a b", "RENAME a b", "COPY a b", "BITOP NOT a b"]
@@ -484,8 +470,7 @@ fn keys_of_several_slots() {
 /// Clients that know of no slots need not: what can be carried out slot by slot is.
 #[test]
 fn keys_of_several_slots_where_nobody_is_to_know_of_them() {
-    let mut door = Door::new(3, true);
-    let client = door.connect(1);
+    let (mut door, client) = Door::new(3, true).with_client();
     door.script(
         client,
         "MSET a 1 b 2 c 3 => +OK

@@ -10,8 +10,7 @@ use super::front_door::Door;
 
 /// A client that keeps copies, and one that writes.
 fn open(nodes: u64, forward: bool, options: &str) -> (Door, ConnectionId, ConnectionId) {
-    let mut door = Door::new(nodes, forward);
-    let (client, writer) = (door.connect(1), door.connect(2));
+    let (mut door, [client, writer]) = Door::new(nodes, forward).with_clients();
     assert!(door.say(client, "HELLO 3").starts_with("%7 "));
     assert_eq!(door.say(client, &format!("CLIENT TRACKING ON {options}")), "+OK");
     assert_eq!(door.hear(client), "");

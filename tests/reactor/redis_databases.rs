@@ -21,8 +21,7 @@ pub(crate) fn play(door: &mut Door, lines: &str) {
     for line in with_keys(door, lines).lines().map(str::trim) {
         let (commands, expected) = line[2..].split_once("=>").expect("commands and replies");
         let client = clients[usize::from(line.starts_with('2'))];
-        door.ask(client, &commands.replace("; ", "\r\n"));
-        door.pass(200);
+        door.ask_and_pass(client, &commands.replace("; ", "\r\n"), 200);
         let heard = door.heard(client).replace("+QUEUED ", "");
         match expected.trim().strip_suffix('…') {
             Some(start) => assert!(heard.starts_with(start), "{line}: {heard}"),

@@ -64,8 +64,7 @@ fn a_write_is_followed_by_exactly_its_invalidation() {
 #[test]
 fn work_across_groups_is_invalidated_before_the_next_reply() {
     let (mut door, client) = open("");
-    let session = door.say(client, "SESSION OPEN");
-    let session = session.split(' ').next_back().expect("a token");
+    let session = door.open_session(client);
     for (commands, is_by_key) in [
         ("MSET a 2 b 2 c 2", true),
         ("SET a 2|SET b 2|SET c 2", true),

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use sunstar::acl::{Edit, Guard, Policy};
 use sunstar::base::{ClusterVersion, Freshness, GroupId, NodeId, Slot, UserTable};
-use sunstar::reactor::{Input, PlacementOperation};
+use sunstar::reactor::PlacementOperation;
 use sunstar::resp::catalogue;
 
 use super::front_door::Door;
@@ -79,8 +79,7 @@ fn a_replaced_function_is_never_called() {
 fn a_script_inside_once_runs_once() {
     let mut door = Door::new(3, true);
     let client = door.connect(3);
-    let opened = door.say(client, "SESSION OPEN");
-    let (_, session) = opened.split_once(' ').expect("a string");
+    let session = door.open_session(client);
     let once = format!(r#"ONCE $a {session} 1 EVAL "return redis.call('incr', KEYS[1])" 1 $a"#);
     play(&mut door, &format!("1 SELECT 2; {once}; {once}; GET $a => +OK :1 :1 $1 1"));
 }
@@ -180,8 +179,7 @@ fn functions_and_once_name_their_sources_too() {
     );
     play(&mut door, &format!("1 FUNCTION LOAD \"{library}\" => $1 a"));
     let client = door.connect(3);
-    let opened = door.say(client, "SESSION OPEN");
-    let (_, session) = opened.split_once(' ').expect("a string");
+    let session = door.open_session(client);
     sources_sent(&mut door);
     let once = format!("ONCE $a {session} 1 FCALL f 1 $a");
     play(
@@ -224,13 +222,9 @@ fn a_call_by_name_waits_until_its_group_knows_names() {
     let push = load(&mut door, PUSH);
     door.gateway.see_version(ClusterVersion::FOURTH);
     let client = door.connect(1);
-    door.ask(client, &format!("EVALSHA {push} 1 k 1\r\nRPUSH k 2"));
-    assert_eq!(door.hear(client), "");
-    for node in door.cluster.ids() {
-        door.cluster.step(node, Input::HoldVersion { newest: ClusterVersion::FOURTH });
-    }
-    door.settle();
-    assert_eq!(door.heard(client), ":1 :2");
+    assert_eq!(door.say_briefly(client, &format!("EVALSHA {push} 1 k 1\r\nRPUSH k 2")), "");
+    door.cluster.hold_version(ClusterVersion::FOURTH);
+    assert_eq!(door.hear_all(client), ":1 :2");
 }
 
 #[test]

@@ -116,8 +116,7 @@ fn newest(forward: bool) -> Door {
 
 #[test]
 fn what_changes_a_watched_key_is_what_changes_it_for_redis() {
-    let mut door = newest(false);
-    let [one, other] = [door.connect(1), door.connect(2)];
+    let (mut door, [one, other]) = newest(false).with_clients();
     for line in TOUCHING.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let (expected, command) = line.split_once(' ').expect("a mark for each state");
         let mut found = String::new();
@@ -136,8 +135,7 @@ fn what_changes_a_watched_key_is_what_changes_it_for_redis() {
 /// Redis lengthens the value, or creates the key, and forgets to say so.
 #[test]
 fn an_overflow_that_lengthens_a_value_has_changed_it() {
-    let mut door = newest(false);
-    let [one, other] = [door.connect(1), door.connect(2)];
+    let (mut door, [one, other]) = newest(false).with_clients();
     assert_eq!(door.say(one, "WATCH {t}k"), "+OK");
     assert_eq!(door.say(other, "BITFIELD {t}k OVERFLOW FAIL INCRBY u2 100 5"), "*1 $-1");
     assert_eq!(door.say(one, "STRLEN {t}k\r\nMULTI\r\nEXEC"), ":13 +OK *-1");
@@ -145,8 +143,7 @@ fn an_overflow_that_lengthens_a_value_has_changed_it() {
 
 #[test]
 fn a_key_that_came_and_went_has_changed() {
-    let mut door = newest(false);
-    let [one, other] = [door.connect(1), door.connect(2)];
+    let (mut door, [one, other]) = newest(false).with_clients();
     // Told in one breath: what is read behind `WATCH` is not older than it.
     assert_eq!(door.say(one, "WATCH {t}lock\r\nGET {t}lock"), "+OK $-1");
     assert_eq!(door.say(other, "SET {t}lock 1\r\nDEL {t}lock"), "+OK :1");
@@ -190,8 +187,7 @@ fn move_slot(door: &mut Door, to: GroupId) {
 
 #[test]
 fn watched_keys_move_with_their_slot() {
-    let mut door = newest(true);
-    let [one, other] = [door.connect(1), door.connect(2)];
+    let (mut door, [one, other]) = newest(true).with_clients();
     let home = door.cluster.map().group_of(Slot::of_key(b"{t}"));
     let away = GroupId(home.0 % 3 + 1);
     assert_eq!(door.say(other, "SET {t}there 1"), "+OK");

@@ -7,10 +7,8 @@ use sunstar::wire::client::{
 };
 
 use super::client::{Client, key_of, reply_of};
-use super::cluster::{Cluster, for_each_frame};
+use super::cluster::{Cluster, G1, G2, for_each_frame};
 
-const G1: GroupId = GroupId(1);
-const G2: GroupId = GroupId(2);
 const ONE: NodeId = NodeId(1);
 const CONNECTION: ConnectionId = ConnectionId(7);
 const PUT: OperationKind = OperationKind::Put;
@@ -31,10 +29,9 @@ impl Setting {
     /// `older`: a node that keeps to the first version of the cluster.
     fn new(seed: u64, older: Option<NodeId>) -> Self {
         let mut cluster = Cluster::new(1, 2, 256 << 10, seed);
-        cluster.before_the_first_start();
         cluster.older.extend(older);
-        cluster.start(ONE);
-        cluster.run_until(2_000, is_led);
+        cluster.restart_blank();
+        cluster.await_led(2_000, 2);
         let mut client = Client::open(&mut cluster, 1, G1);
         let keys = ["a", "b", "c"].map(|prefix| key_of(&cluster, G1, prefix));
         for key in &keys {
@@ -79,13 +76,12 @@ impl Setting {
         let expected = self.requests;
         for _ in 0..200 {
             self.cluster.round();
-            for_each_frame(
-                &self.cluster.replies.remove(&CONNECTION).unwrap_or_default(),
-                |frame| {
-                    let (request, reply) = reply_of_request(frame);
-                    outcomes.insert(request, reply);
-                },
-            );
+            let bytes = self.cluster.replies.remove(&CONNECTION).unwrap_or_default();
+            for_each_frame(&bytes, |frame| {
+                let reply = reply_of(frame);
+                let statuses = reply.answers.iter().map(|(answer, _)| answer.status).collect();
+                outcomes.insert(reply.request, (reply.outcome, statuses));
+            });
         }
         assert_eq!(outcomes.len() as u64, expected, "each frame is answered once");
         self.requests = 0;
@@ -93,25 +89,12 @@ impl Setting {
     }
 }
 
-fn is_led(cluster: &mut Cluster) -> bool {
-    [G1, G2].iter().all(|group| cluster.leader(*group).is_some()) && cluster.is_settled()
-}
-
-fn reply_of_request(frame: &[u8]) -> (u64, (Outcome, Vec<Status>)) {
-    let scanned = sunstar::wire::frame::scan_trusted(frame).expect("a whole frame");
-    let request = sunstar::wire::client::parse_reply(&scanned).expect("a reply").head.request;
-    let reply = reply_of(frame);
-    let statuses = reply.answers.iter().map(|(answer, _)| answer.status).collect();
-    (request, (reply.outcome, statuses))
-}
-
 /// What does not grow the state runs, whatever shares its frame.
 #[test]
 fn without_memory_each_command_has_its_own_fate() {
     let mut setting = Setting::new(1, None);
-    setting.cluster.memory_max = 1;
-    setting.cluster.restart_all();
-    setting.cluster.run_until(2_000, is_led);
+    setting.cluster.restart_with_memory(1);
+    setting.cluster.await_led(2_000, 2);
     let [a, b, _] = setting.keys.clone();
     let new = key_of(&setting.cluster, G1, "new");
     // The first one finds out that there is no more.
@@ -126,9 +109,8 @@ fn without_memory_each_command_has_its_own_fate() {
 #[test]
 fn without_memory_or_allowances_each_frame_has_its_own_fate() {
     let mut setting = Setting::new(1, Some(ONE));
-    setting.cluster.memory_max = 1;
-    setting.cluster.restart_all();
-    setting.cluster.run_until(2_000, is_led);
+    setting.cluster.restart_with_memory(1);
+    setting.cluster.await_led(2_000, 2);
     let [a, b, c] = setting.keys.clone();
     setting.write(G1, &[(DELETE, &a), (PUT, &b)]);
     setting.sequence -= 2;

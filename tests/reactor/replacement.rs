@@ -1,17 +1,13 @@
 //! A node comes back with an empty disk.
 
 use sunstar::base::{ClusterVersion, GroupId, NodeId};
-use sunstar::reactor::{GroupMembers, GroupOperation, GroupReason};
+use sunstar::reactor::{GroupOperation, GroupReason};
 use sunstar::wire::client::OperationKind;
 
 use super::client::{Client, key_of};
-use super::cluster::Cluster;
+use super::cluster::{Cluster, G1, N1, N2, N3};
 
 const G0: GroupId = GroupId(0);
-const G1: GroupId = GroupId(1);
-const N1: NodeId = NodeId(1);
-const N2: NodeId = NodeId(2);
-const N3: NodeId = NodeId(3);
 /// Small: logs are given up and snapshots sent.
 const SEGMENT_BYTES: usize = 128 << 10;
 
@@ -19,21 +15,12 @@ fn three_nodes(seed: u64) -> Cluster {
     Cluster::new(3, 1, SEGMENT_BYTES, seed).once_led(1)
 }
 
-fn members(cluster: &mut Cluster, node: NodeId) -> Option<GroupMembers> {
-    cluster.administer(node, G1, GroupOperation::Members {})?.ok()
-}
-
-fn replace(cluster: &mut Cluster, asked: NodeId, node: NodeId) {
-    replace_in(cluster, G1, asked, node);
-}
-
 /// Asks until the old incarnation is out for good.
 pub(crate) fn replace_in(cluster: &mut Cluster, group: GroupId, asked: NodeId, node: NodeId) {
     let incarnation = cluster.incarnation(node);
     cluster.run_until(5_000, |cluster| {
         _ = cluster.administer(asked, group, GroupOperation::Replace { node, incarnation });
-        let members = cluster.administer(asked, group, GroupOperation::Members {});
-        members.and_then(Result::ok).is_some_and(|members| {
+        cluster.members(asked, group).is_some_and(|members| {
             let named = members.incarnations.get(&node) == Some(&incarnation);
             named && members.committed && members.outgoing.is_empty()
         })
@@ -49,18 +36,16 @@ pub(crate) fn let_in(cluster: &mut Cluster, node: NodeId) {
 #[test]
 fn it_is_replaced_twice_and_each_time_becomes_a_voter_again() {
     for seed in 20..24 {
-        let mut cluster = three_nodes(seed);
-        let mut client = Client::open(&mut cluster, 1, G1);
-        let key = key_of(&cluster, G1, "k");
+        let (mut cluster, mut client, key) = three_nodes(seed).with_client();
         client.append_times(&mut cluster, &key, 300, &[b'x'; 1_000]);
         for count in 1..=2 {
             cluster.restart_wiped(N2);
             client.append_times(&mut cluster, &key, 100, b"without");
-            replace(&mut cluster, N3, N2);
+            replace_in(&mut cluster, G1, N3, N2);
             let_in(&mut cluster, N2);
             let voters = [N1, N2, N3];
             cluster.run_until(5_000, |cluster| {
-                members(cluster, N1).is_some_and(|members| members.voters == voters)
+                cluster.members(N1, G1).is_some_and(|members| members.voters == voters)
                     && cluster.is_settled()
             });
             cluster.assert_replicas_agree();
@@ -80,9 +65,7 @@ fn it_is_replaced_twice_and_each_time_becomes_a_voter_again() {
 /// count, and must not become one.
 #[test]
 fn it_makes_no_majority_with_who_never_had_what_it_lost() {
-    let mut cluster = three_nodes(30);
-    let mut client = Client::open(&mut cluster, 1, G1);
-    let key = key_of(&cluster, G1, "k");
+    let (mut cluster, mut client, key) = three_nodes(30).with_client();
     cluster.crash(N3);
     client.append_times(&mut cluster, &key, 20, b"kept");
     cluster.crash(N2);
@@ -92,10 +75,7 @@ fn it_makes_no_majority_with_who_never_had_what_it_lost() {
     cluster.start(N3);
     // Nobody should let it in: a bug of that kind must not be enough.
     let_in(&mut cluster, N2);
-    for _ in 0..2_000 {
-        cluster.round();
-        assert_eq!(cluster.leader(G1), None, "there is no majority");
-    }
+    cluster.assert_leaderless(2_000, G1, "there is no majority");
     cluster.start(N1);
     assert_eq!(client.get(&mut cluster, &key), Some(b"kept".repeat(20)));
 }
@@ -103,29 +83,22 @@ fn it_makes_no_majority_with_who_never_had_what_it_lost() {
 /// The disk that was lost turns up again after its node was replaced, and the others let it in.
 #[test]
 fn what_was_replaced_makes_no_majority_any_more() {
-    let mut cluster = three_nodes(50);
-    let mut client = Client::open(&mut cluster, 1, G1);
-    let key = key_of(&cluster, G1, "k");
+    let (mut cluster, mut client, key) = three_nodes(50).with_client();
     client.append_times(&mut cluster, &key, 20, b"kept");
     cluster.crash(N2);
     let lost = (cluster.disk_mut(N2).clone(), cluster.incarnation(N2));
     cluster.wipe(N2);
     cluster.start(N2);
-    replace(&mut cluster, N3, N2);
+    replace_in(&mut cluster, G1, N3, N2);
     let_in(&mut cluster, N2);
     cluster.run_until(5_000, |cluster| {
-        members(cluster, N1).is_some_and(|members| members.voters == [N1, N2, N3])
+        cluster.members(N1, G1).is_some_and(|members| members.voters == [N1, N2, N3])
             && cluster.is_settled()
     });
-    for id in [N1, N2] {
-        cluster.crash(id);
-    }
+    cluster.crash_each([N1, N2]);
     let found = cluster.put_back(N2, lost);
     cluster.start(N2);
-    for _ in 0..5_000 {
-        cluster.round();
-        assert_eq!(cluster.leader(G1), None, "one of the voters is up");
-    }
+    cluster.assert_leaderless(5_000, G1, "one of the voters is up");
     cluster.crash(N2);
     cluster.put_back(N2, found);
     cluster.start(N2);
@@ -157,8 +130,7 @@ fn at_the_newest_version(mut cluster: Cluster) -> Cluster {
 fn await_three_voters(cluster: &mut Cluster) {
     for group in [G0, G1] {
         cluster.run_until(5_000, |cluster| {
-            let members = cluster.administer(N3, group, GroupOperation::Members {});
-            members.and_then(Result::ok).is_some_and(|it| {
+            cluster.members(N3, group).is_some_and(|it| {
                 it.voters == [N1, N2, N3]
                     && it.outgoing.is_empty()
                     && it.incarnations.iter().all(|(&node, &it)| cluster.incarnation(node) == it)
@@ -174,9 +146,7 @@ fn a_disk_that_returns_at_any_step_of_its_replacement_votes_again() {
     let steps: [(&[GroupId], usize); 5] =
         [(&[], 1), (&[G1], 1), (&[G0], 1), (&[G0, G1], 1), (&[G0, G1], 2)];
     for (seed, (groups, blank_disks)) in (60..).zip(steps) {
-        let mut cluster = at_the_newest_version(three_nodes(seed));
-        let mut client = Client::open(&mut cluster, 1, G1);
-        let key = key_of(&cluster, G1, "k");
+        let (mut cluster, mut client, key) = at_the_newest_version(three_nodes(seed)).with_client();
         client.append_times(&mut cluster, &key, 20, b"a");
         cluster.crash(N2);
         let volume = (cluster.disk(N2).clone(), cluster.incarnation(N2));
@@ -220,15 +190,13 @@ fn a_group_that_a_replacement_has_missed_takes_the_new_disk_in() {
 fn a_disk_that_returns_commits_nothing_by_what_its_successor_has_acknowledged() {
     let mut cluster = at_the_newest_version(three_nodes(80));
     let node = cluster.leader(G1).expect("started");
-    let others: Vec<NodeId> = cluster.ids().into_iter().filter(|&it| it != node).collect();
+    let others = cluster.others(node);
     let (mut unheard, mut client) =
         (Client::open(&mut cluster, 1, G1), Client::open(&mut cluster, 2, G1));
     let key = key_of(&cluster, G1, "k");
     cluster.cuts.extend(others.iter().map(|&other| (node, other)));
     for _ in 0..40 {
-        unheard.sequence += 1;
-        let frame = unheard.frame(OperationKind::Append, &key, b"never");
-        unheard.send(&mut cluster, node, &frame);
+        unheard.send_write(&mut cluster, node, OperationKind::Append, &key, b"never");
         cluster.run_rounds(2);
     }
     let last_index = |cluster: &Cluster| {
@@ -258,14 +226,10 @@ fn a_disk_that_returns_commits_nothing_by_what_its_successor_has_acknowledged() 
 
 #[test]
 fn a_replacement_that_could_not_be_committed_is_not_begun() {
-    let mut cluster = three_nodes(90);
-    let mut client = Client::open(&mut cluster, 1, G1);
-    let key = key_of(&cluster, G1, "k");
+    let (mut cluster, mut client, key) = three_nodes(90).with_client();
     let leader = cluster.leader(G1).expect("started");
-    let others: Vec<NodeId> = cluster.ids().into_iter().filter(|&it| it != leader).collect();
-    for &other in &others {
-        cluster.crash(other);
-    }
+    let others = cluster.others(leader);
+    cluster.crash_each(others.clone());
     let incarnation = sunstar::base::Incarnation(77);
     let answer =
         cluster.administer(leader, G1, GroupOperation::Replace { node: others[0], incarnation });

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 
 use sunstar::base::{GroupId, Index, NodeId};
 use sunstar::reactor::{PlacementOperation, Recovered};
-use sunstar::wal::{BLOCK, DoubtRecord, LogError, LogView, RecordView, SegmentId, SegmentView};
-use sunstar::wire::client::OperationKind;
+use sunstar::wal::{BLOCK, DoubtRecord, LogError, RecordView, SegmentId};
 
 use super::client::{Client, key_of};
 use super::cluster::Cluster;
@@ -20,11 +19,8 @@ fn with_a_stopped_follower(segment_bytes: usize, writes: usize) -> (Cluster, Nod
     let groups = || (1..=GROUPS).map(GroupId);
     cluster.run_until(1_000, |cluster| groups().all(|group| cluster.leader(group).is_some()));
     for group in groups() {
-        let mut client = Client::open(&mut cluster, 1, group);
-        let key = key_of(&cluster, group, "k");
-        for _ in 0..writes {
-            client.write(&mut cluster, OperationKind::Append, &key, &[7; 300]);
-        }
+        let (mut client, key) = Client::with_key(&mut cluster, group);
+        client.append_times(&mut cluster, &key, writes, &[7; 300]);
     }
     cluster.run_until(3_000, |cluster| cluster.is_settled() && cluster.sleeps());
     // Within a second it is said on the disk, too, that all of it is durable.
@@ -183,7 +179,7 @@ fn with_short_logs(segments: usize) -> Cluster {
 fn writer(cluster: &mut Cluster, group: GroupId) -> impl FnMut(&mut Cluster) + use<> {
     let mut client = Client::open(cluster, group.0.into(), group);
     let key = key_of(cluster, group, "k");
-    move |cluster| _ = client.write(cluster, OperationKind::Put, &key, &[7; 900])
+    move |cluster| _ = client.put(cluster, &key, &[7; 900])
 }
 
 /// Flips a bit of the first group's snapshot. Returns its index, if there is one.
@@ -256,12 +252,9 @@ fn a_lost_restart_of_a_group_is_repaired() {
     cluster.run_until(1_000, |cluster| cluster.leader(group).is_some() && cluster.is_settled());
     let leader = cluster.leader(group);
     let node = cluster.ids().into_iter().find(|id| Some(*id) != leader).expect("three nodes");
-    let mut client = Client::open(&mut cluster, 1, group);
-    let key = key_of(&cluster, group, "k");
+    let (mut client, key) = Client::with_key(&mut cluster, group);
     let mut write = |cluster: &mut Cluster, times| {
-        for _ in 0..times {
-            client.write(cluster, OperationKind::Put, &key, &[7; 300]);
-        }
+        client.put_times(cluster, &key, times, &[7; 300]);
         cluster.run_until(3_000, |cluster| cluster.is_settled());
     };
     write(&mut cluster, 3);
@@ -286,16 +279,12 @@ fn a_lost_restart_of_a_group_is_repaired() {
     heals(&mut cluster, node, "a restart");
     cluster.start(node);
     write(&mut cluster, 3);
-    cluster.run_until(3_000, Cluster::is_settled_and_up);
-    cluster.assert_replicas_agree();
+    cluster.assert_all_converge(3_000);
 }
 
 /// Where the last batch with a record of this kind begins.
 fn batch_with(disk: &Disk, kind: &str) -> (SegmentId, usize) {
-    let mut view = LogView::default();
-    for (&segment, bytes) in &disk.log.files {
-        view.push(SegmentView::of(segment, bytes));
-    }
+    let view = disk.log_view();
     let has = |records: &[RecordView]| records.iter().any(|record| record.kind == kind);
     let found = view.batches().filter(|(_, batch)| has(&batch.records));
     let (segment, batch) = found.max_by_key(|(_, batch)| batch.number).expect("it was written");
@@ -304,10 +293,7 @@ fn batch_with(disk: &Disk, kind: &str) -> (SegmentId, usize) {
 
 /// The payloads of batches with copies: where they begin.
 fn copies(disk: &Disk) -> Vec<(SegmentId, usize)> {
-    let mut view = LogView::default();
-    for (&segment, bytes) in &disk.log.files {
-        view.push(SegmentView::of(segment, bytes));
-    }
+    let view = disk.log_view();
     let (start, upto) = (view.start(), view.durable_upto());
     let counts = view.batches().filter(|(_, batch)| (start..=upto).contains(&batch.number));
     let with_copies = counts.filter(|(_, batch)| batch.records.iter().any(|r| r.kind == "copy"));
@@ -326,12 +312,9 @@ fn a_damaged_copy_costs_its_group_a_doubt_only_where_the_original_is_gone() {
     let mut cluster = Cluster::new(3, GROUPS, 64 << 10, 12);
     // So little that it is written again: a snapshot would be more.
     for (group, writes) in [(one, 1), (busy, 600)] {
-        cluster.run_until(1_000, |cluster| cluster.leader(group).is_some());
-        let mut client = Client::open(&mut cluster, 1, group);
-        let key = key_of(&cluster, group, "k");
-        for _ in 0..writes {
-            client.write(&mut cluster, OperationKind::Put, &key, &[7; 300]);
-        }
+        cluster.await_leader(1_000, group);
+        let (mut client, key) = Client::with_key(&mut cluster, group);
+        client.put_times(&mut cluster, &key, writes, &[7; 300]);
     }
     cluster.run_until(3_000, |cluster| cluster.is_settled() && cluster.sleeps());
     let node = cluster.ids()[0];
@@ -360,8 +343,7 @@ fn a_damaged_copy_costs_its_group_a_doubt_only_where_the_original_is_gone() {
 fn a_node_whose_log_was_once_damaged_takes_the_place_of_a_dead_one() {
     let ([dead, asked, successor], mut cluster) =
         ([1, 2, 4].map(NodeId), Cluster::new(4, GROUPS, 1 << 20, 11));
-    let mut client = Client::open(&mut cluster, 1, GroupId(2));
-    let key = key_of(&cluster, GroupId(2), "k");
+    let (mut client, key) = Client::with_key(&mut cluster, GroupId(2));
     client.append_times(&mut cluster, &key, 30, b"x");
     assert!(!cluster.holders(GroupId(1)).contains(&successor));
     cluster.crash(successor);

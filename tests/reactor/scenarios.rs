@@ -4,9 +4,8 @@ use sunstar::base::{GroupId, NodeId};
 use sunstar::wire::client::{OperationKind, Outcome, Status};
 
 use super::client::{Client, key_of};
-use super::cluster::Cluster;
+use super::cluster::{Cluster, G1};
 
-const G1: GroupId = GroupId(1);
 const SEGMENT_BYTES: usize = 48 << 20;
 
 fn started(groups: u32, seed: u64) -> Cluster {
@@ -23,9 +22,7 @@ fn leaders_are_elected_where_they_are_preferred() {
 
 #[test]
 fn what_is_written_is_read_on_every_node() {
-    let mut cluster = started(3, 2);
-    let mut client = Client::open(&mut cluster, 1, G1);
-    let key = key_of(&cluster, G1, "k");
+    let (mut cluster, mut client, key) = started(3, 2).with_client();
     let first = client.write(&mut cluster, OperationKind::Append, &key, b"one");
     let second = client.write(&mut cluster, OperationKind::Append, &key, b"two");
     assert_eq!((first.number, second.number), (3, 6));
@@ -41,34 +38,28 @@ fn what_is_written_is_read_on_every_node() {
 
 #[test]
 fn a_follower_names_the_leader_and_does_nothing() {
-    let mut cluster = started(3, 3);
-    let mut client = Client::open(&mut cluster, 1, G1);
+    let (mut cluster, mut client, key) = started(3, 3).with_client();
     let (leader, follower) = cluster.leader_and_follower(G1);
-    client.sequence += 1;
-    let frame = client.frame(OperationKind::Put, &key_of(&cluster, G1, "k"), b"v");
-    let connection = client.send(&mut cluster, follower, &frame);
+    let connection = client.send_put(&mut cluster, follower, &key, b"v");
     let reply = Client::answer(&mut cluster, connection, 100).expect("answered at once");
     assert_eq!((reply.outcome, reply.leader), (Outcome::NotLeader, leader));
 }
 
 #[test]
 fn a_key_of_another_group_is_refused_when_applied() {
-    let mut cluster = started(3, 4);
-    let mut client = Client::open(&mut cluster, 1, G1);
+    let (mut cluster, mut client, _) = started(3, 4).with_client();
     let key = key_of(&cluster, GroupId(2), "k");
-    let answer = client.write(&mut cluster, OperationKind::Put, &key, b"v");
+    let answer = client.put(&mut cluster, &key, b"v");
     assert_eq!(answer.status, Status::WrongSlot);
 }
 
 #[test]
 fn nothing_is_acknowledged_before_a_majority_has_it_on_disk() {
-    let mut cluster = started(3, 5);
-    let mut client = Client::open(&mut cluster, 1, G1);
+    let (mut cluster, mut client, _) = started(3, 5).with_client();
     let leader = cluster.leader(G1).expect("started");
-    cluster.held = cluster.ids().into_iter().filter(|id| *id != leader).collect();
-    client.sequence += 1;
-    let frame = client.frame(OperationKind::Put, &key_of(&cluster, G1, "k"), b"v");
-    let connection = client.send(&mut cluster, leader, &frame);
+    cluster.held.extend(cluster.others(leader));
+    let key = key_of(&cluster, G1, "k");
+    let connection = client.send_put(&mut cluster, leader, &key, b"v");
     // Well within the election timeout, and long after the leader's own disk is done.
     assert!(Client::answer(&mut cluster, connection, 50).is_none(), "answered too early");
     cluster.held.clear();
@@ -77,9 +68,7 @@ fn nothing_is_acknowledged_before_a_majority_has_it_on_disk() {
 
 #[test]
 fn a_lost_leader_is_replaced_and_comes_back() {
-    let mut cluster = started(3, 6);
-    let mut client = Client::open(&mut cluster, 1, G1);
-    let key = key_of(&cluster, G1, "k");
+    let (mut cluster, mut client, key) = started(3, 6).with_client();
     client.append_times(&mut cluster, &key, 20, b"x");
     let old = cluster.leader(G1).expect("started");
     cluster.crash(old);
@@ -94,9 +83,7 @@ fn a_lost_leader_is_replaced_and_comes_back() {
 
 #[test]
 fn a_retry_after_a_leader_change_gets_the_first_result() {
-    let mut cluster = started(3, 7);
-    let mut client = Client::open(&mut cluster, 1, G1);
-    let key = key_of(&cluster, G1, "k");
+    let (mut cluster, mut client, key) = started(3, 7).with_client();
     let first = client.write(&mut cluster, OperationKind::Increment, &key, &5_i64.to_le_bytes());
     let old = cluster.leader(G1).expect("started");
     cluster.crash(old);
@@ -108,9 +95,7 @@ fn a_retry_after_a_leader_change_gets_the_first_result() {
 
 #[test]
 fn everything_acknowledged_survives_the_loss_of_all_nodes_at_once() {
-    let mut cluster = started(3, 8);
-    let mut client = Client::open(&mut cluster, 1, G1);
-    let key = key_of(&cluster, G1, "k");
+    let (mut cluster, mut client, key) = started(3, 8).with_client();
     client.append_times(&mut cluster, &key, 50, b"z");
     cluster.restart_all();
     let last = client.write(&mut cluster, OperationKind::Append, &key, b"!");
@@ -120,13 +105,12 @@ fn everything_acknowledged_survives_the_loss_of_all_nodes_at_once() {
 
 #[test]
 fn a_node_that_comes_back_applies_a_little_in_each_turn() {
-    let mut cluster = started(1, 4);
-    let mut client = Client::open(&mut cluster, 1, G1);
+    let (mut cluster, mut client, _) = started(1, 4).with_client();
     let (_, back) = cluster.leader_and_follower(G1);
     cluster.crash(back);
     let value = vec![b'v'; 600 << 10];
     for i in 0..12 {
-        client.write(&mut cluster, OperationKind::Put, &format!("key-{i}"), &value);
+        client.put(&mut cluster, &format!("key-{i}"), &value);
     }
     cluster.start(back);
     let mut most_in_a_turn = 0;
@@ -144,13 +128,12 @@ fn a_node_that_comes_back_applies_a_little_in_each_turn() {
 
 #[test]
 fn segments_are_recycled_and_a_far_follower_gets_a_snapshot() {
-    let mut cluster = started(1, 9);
-    let mut client = Client::open(&mut cluster, 1, G1);
+    let (mut cluster, mut client, _) = started(1, 9).with_client();
     let (leader, far) = cluster.leader_and_follower(G1);
     cluster.crash(far);
     let value = vec![b'v'; 900 << 10];
     for i in 0..220 {
-        client.write(&mut cluster, OperationKind::Put, &format!("key-{}", i % 8), &value);
+        client.put(&mut cluster, &format!("key-{}", i % 8), &value);
     }
     let status = cluster.status(leader);
     assert!(status.snapshots > 0, "the log was trimmed: {status:?}");
@@ -160,7 +143,7 @@ fn segments_are_recycled_and_a_far_follower_gets_a_snapshot() {
     assert!(snapshot.0 > 0, "it was caught up by a snapshot");
     // And it can start from what it was sent.
     cluster.restart(far);
-    client.write(&mut cluster, OperationKind::Put, "key-0", b"after");
+    client.put(&mut cluster, "key-0", b"after");
     cluster.assert_converges(5_000);
 }
 
@@ -170,13 +153,13 @@ fn caught_up(seed: u64, keys: u32) -> (Cluster, NodeId, NodeId) {
     let mut cluster = started(1, seed);
     cluster.entries_memory_max = 1 << 20;
     cluster.restart_all();
-    cluster.run_until(2_000, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
+    cluster.await_led(2_000, 1);
     let mut client = Client::open(&mut cluster, 1, G1);
     let (leader, far) = cluster.leader_and_follower(G1);
     cluster.crash(far);
     let value = vec![b'v'; 300 << 10];
     for i in 0..60 {
-        client.write(&mut cluster, OperationKind::Put, &format!("key-{}", i % keys), &value);
+        client.put(&mut cluster, &format!("key-{}", i % keys), &value);
     }
     let held = cluster.status(leader).entries_in_memory_bytes;
     assert!(held < 3 << 20, "{held} bytes of 18 MiB in memory");
@@ -213,12 +196,12 @@ fn entries_damaged_on_the_leaders_disk_are_never_sent() {
     let mut cluster = started(1, 13);
     cluster.entries_memory_max = 1;
     cluster.restart_all();
-    cluster.run_until(2_000, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
+    cluster.await_led(2_000, 1);
     let mut client = Client::open(&mut cluster, 1, G1);
     let (leader, far) = cluster.leader_and_follower(G1);
     cluster.crash(far);
     for i in 0..20 {
-        client.write(&mut cluster, OperationKind::Put, &format!("key-{}", i % 8), b"value");
+        client.put(&mut cluster, &format!("key-{}", i % 8), b"value");
     }
     cluster.damage(leader, b"key-3");
     cluster.start(far);
@@ -234,22 +217,19 @@ fn rarely_written_groups_hold_no_segment_and_need_no_snapshots() {
     let mut cluster = Cluster::new(1, GROUPS, 4 << 20, 14);
     cluster.entries_memory_max = 256 << 10;
     cluster.restart_all();
-    let all = |cluster: &mut Cluster| {
-        (1..=GROUPS).all(|group| cluster.leader(GroupId(group)).is_some()) && cluster.is_settled()
-    };
-    cluster.run_until(2_000, all);
+
+    cluster.await_led(2_000, GROUPS);
     let rare: Vec<_> =
         (2..2 + RARE).map(|g| (GroupId(g), key_of(&cluster, GroupId(g), "k"))).collect();
     for (group, key) in &rare {
         let mut client = Client::open(&mut cluster, 1, *group);
-        client.write(&mut cluster, OperationKind::Put, key, b"rarely written");
+        client.put(&mut cluster, key, b"rarely written");
     }
-    let mut client = Client::open(&mut cluster, 1, G1);
-    let key = key_of(&cluster, G1, "k");
+    let (mut client, key) = Client::with_key(&mut cluster, G1);
     let value = vec![b'v'; 192 << 10];
     let mut most = 0;
     for _ in 0..400 {
-        client.write(&mut cluster, OperationKind::Put, &key, &value);
+        client.put(&mut cluster, &key, &value);
         most = most.max(cluster.brief_status(NodeId(1)).log_segments);
     }
     let status = cluster.status(NodeId(1));
@@ -258,7 +238,7 @@ fn rarely_written_groups_hold_no_segment_and_need_no_snapshots() {
     assert!(status.snapshots <= 30, "{} snapshots for about 20 segments", status.snapshots);
     assert!(status.log_reads > 0, "what was copied had left memory");
     cluster.restart_all();
-    cluster.run_until(2_000, all);
+    cluster.await_led(2_000, GROUPS);
     for (group, key) in &rare {
         let mut reader = Client::reader(1, *group);
         assert_eq!(reader.get(&mut cluster, key), Some(b"rarely written".to_vec()), "{group}");
@@ -268,9 +248,7 @@ fn rarely_written_groups_hold_no_segment_and_need_no_snapshots() {
 #[test]
 fn the_same_seed_gives_the_same_bytes() {
     let trace = |seed| {
-        let mut cluster = started(3, seed);
-        let mut client = Client::open(&mut cluster, 1, G1);
-        let key = key_of(&cluster, G1, "k");
+        let (mut cluster, mut client, key) = started(3, seed).with_client();
         client.append_times(&mut cluster, &key, 10, b"x");
         let leader = cluster.leader(G1).expect("started");
         cluster.crash(leader);

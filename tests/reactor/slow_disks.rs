@@ -2,7 +2,7 @@
 
 use sunstar::base::{ConnectionId, GroupId, Micros, NodeId};
 use sunstar::placement::META;
-use sunstar::wire::client::{OperationKind, Outcome};
+use sunstar::wire::client::Outcome;
 
 use super::client::Client;
 use super::cluster::Cluster;
@@ -16,7 +16,7 @@ fn started(lanes: u16) -> (Cluster, Client) {
     cluster.run_rounds(300);
     cluster.run_until(2_000, |it| it.leader(GROUP) == Some(LEADER) && it.is_settled());
     let mut client = Client::open(&mut cluster, 1, GROUP);
-    client.write(&mut cluster, OperationKind::Put, "key", b"value");
+    client.put(&mut cluster, "key", b"value");
     (cluster, client)
 }
 
@@ -24,9 +24,7 @@ fn started(lanes: u16) -> (Cluster, Client) {
 fn send_writes(cluster: &mut Cluster, client: &mut Client, rounds: usize) -> ConnectionId {
     let mut connection = ConnectionId(0);
     for _ in 0..rounds {
-        client.sequence += 1;
-        let frame = client.frame(OperationKind::Put, "key", b"value");
-        connection = client.send(cluster, LEADER, &frame);
+        connection = client.send_put(cluster, LEADER, "key", b"value");
         cluster.round();
     }
     connection
@@ -43,7 +41,7 @@ fn a_leader_whose_disk_hangs_hands_over_and_leads_again_once_it_answers() {
         for _ in 0..10 {
             cluster.run_rounds(100);
             assert!(![GROUP, META].map(|it| cluster.leader(it)).contains(&Some(LEADER)));
-            client.write(&mut cluster, OperationKind::Put, "key", b"later");
+            client.put(&mut cluster, "key", b"later");
         }
         cluster.held.clear();
         cluster.run_until(2_000, |it| it.leader(GROUP) == Some(LEADER) && it.is_settled());
@@ -57,15 +55,12 @@ fn a_follower_whose_disk_hangs_takes_no_entries_and_sends_readers_to_the_leader(
     cluster.held.insert(FOLLOWER);
     send_writes(&mut cluster, &mut client, 110);
     let before = cluster.status(FOLLOWER).entries_in_memory_bytes;
-    for _ in 0..20 {
-        client.write(&mut cluster, OperationKind::Put, "key", &vec![7; 100_000]);
-    }
+    client.put_times(&mut cluster, "key", 20, &vec![7; 100_000]);
     assert_eq!(cluster.status(FOLLOWER).entries_in_memory_bytes, before);
     let reply = client.read(&mut cluster, FOLLOWER, "key");
     assert_eq!((reply.outcome, reply.leader), (Outcome::NotLeader, LEADER));
     cluster.held.clear();
-    cluster.run_until(2_000, Cluster::is_settled_and_up);
-    cluster.assert_replicas_agree();
+    cluster.assert_all_converge(2_000);
 }
 
 #[test]
@@ -88,12 +83,12 @@ fn leaders_stay_and_commit_while_most_disks_are_slow() {
 fn a_core_that_stood_still_does_not_blame_its_disk() {
     let (mut cluster, mut client) = started(1);
     cluster.held.insert(FOLLOWER);
-    client.write(&mut cluster, OperationKind::Put, "key", b"later");
+    client.put(&mut cluster, "key", b"later");
     cluster.run_rounds(30);
     // The write is now older than the election timeout, but the follower has watched it for only a third of that.
     cluster.now = cluster.now + Micros::from_millis(75);
     cluster.round();
     let before = cluster.brief(FOLLOWER)[0].last_index;
-    client.write(&mut cluster, OperationKind::Put, "key", b"last");
+    client.put(&mut cluster, "key", b"last");
     assert!(cluster.brief(FOLLOWER)[0].last_index > before, "the follower takes entries");
 }

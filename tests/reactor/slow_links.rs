@@ -2,7 +2,7 @@
 
 use sunstar::base::{GroupId, Micros, NodeId};
 use sunstar::reactor::GroupOperation;
-use sunstar::wire::client::{OperationKind, Outcome};
+use sunstar::wire::client::Outcome;
 
 use super::client::{Client, key_of};
 use super::cluster::Cluster;
@@ -15,8 +15,7 @@ const FAR: NodeId = NodeId(3);
 fn started(groups: u32, segment_bytes: usize) -> (Cluster, Vec<Client>) {
     let mut cluster = Cluster::new(3, groups, segment_bytes, 1);
     (cluster.election_timeout, cluster.entries_memory_max) = (Micros::from_secs(1), 1 << 16);
-    cluster.before_the_first_start();
-    cluster.restart_all();
+    cluster.restart_blank();
     cluster.run_rounds(500);
     let open = |group| {
         let client = Client::open(&mut cluster, u64::from(group), GroupId(group));
@@ -49,7 +48,7 @@ fn snapshots_cross_once_and_let_heartbeats_pass() {
         for at in (0..3 * KEYS).map(|at| at % KEYS) {
             let client = &mut clients[at % groups as usize];
             let key = key_of(&cluster, client.group, &format!("k{at}"));
-            client.write(&mut cluster, OperationKind::Put, &key, &vec![7; VALUE_BYTES]);
+            client.put(&mut cluster, &key, &vec![7; VALUE_BYTES]);
         }
         // The leader now needs the far node's answers to stay in office.
         cluster.start(FAR);
@@ -81,10 +80,8 @@ fn large_commands_cross_once_and_depose_no_leader() {
         let before = terms(&cluster);
         let mut put = |cluster: &mut Cluster, client: usize, bytes| {
             let client = &mut clients[client];
-            client.sequence += 1;
             let key = key_of(cluster, client.group, "k");
-            let frame = client.frame(OperationKind::Put, &key, &vec![7; bytes]);
-            client.send(cluster, LEADER, &frame)
+            client.send_put(cluster, LEADER, &key, &vec![7; bytes])
         };
         let mut connections: Vec<_> =
             (0..count).map(|_| put(&mut cluster, 0, VALUE_BYTES)).collect();

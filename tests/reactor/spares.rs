@@ -3,15 +3,12 @@
 use sunstar::base::{ClusterVersion, Freshness, GroupId, NodeId};
 use sunstar::reactor::{GroupOperation, GroupReason, Input, PlacementOperation, Reactor};
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, G1, G2, N1};
 use super::governance::{add_node, view};
 use super::users::{answers, change};
 
-const N1: NodeId = NodeId(1);
 const HOLDERS: [NodeId; 3] = [N1, NodeId(2), NodeId(3)];
 const SPARES: [NodeId; 2] = [NodeId(4), NodeId(5)];
-const G1: GroupId = GroupId(1);
-const G2: GroupId = GroupId(2);
 
 /// More rounds than a group takes to count as stranded.
 const LONG: usize = 4_000;
@@ -45,9 +42,7 @@ fn settle(cluster: &mut Cluster) {
 }
 
 fn lose_spares(cluster: &mut Cluster) {
-    for node in SPARES {
-        cluster.crash(node);
-    }
+    cluster.crash_each(SPARES);
     cluster.run_rounds(LONG);
 }
 
@@ -75,27 +70,17 @@ fn lost_spares_hold_up_nothing_and_delete_their_replicas_if_they_return() {
     cluster.run_until(LONG, |it| answers(it) == [(7, Ok(()))]);
     assert_eq!(groups(&cluster), [1, 2], "repair is off");
 
-    for node in HOLDERS {
-        cluster.crash(node);
-    }
-    for node in SPARES {
-        cluster.start(node);
-    }
+    cluster.crash_each(HOLDERS);
+    cluster.start_each(SPARES);
     cluster.run_rounds(1_000);
     assert_eq!(cluster.users[&SPARES[0]].1, Freshness::Unconfirmed, "they have missed a change");
-    for node in SPARES {
-        cluster.crash(node);
-    }
-    for node in HOLDERS {
-        cluster.start(node);
-    }
+    cluster.crash_each(SPARES);
+    cluster.start_each(HOLDERS);
     cluster.run_until(LONG, |it| unready(it).is_empty() && it.reactor(N1).replay().left == 0);
 
     drain_spares(&mut cluster);
     cluster.governed(N1, &PlacementOperation::RemoveNode { node: SPARES[1] });
-    for node in SPARES {
-        cluster.start(node);
-    }
+    cluster.start_each(SPARES);
     cluster.run_until(LONG, |it| it.holders(G2).is_empty());
     settle(&mut cluster);
     assert_eq!((groups(&cluster), cluster.map_of(N1).owning_groups()), (vec![1, 3], vec![G1]));
@@ -118,9 +103,7 @@ fn a_group_that_has_yet_to_give_a_slot_away_is_waited_for() {
 #[test]
 fn a_change_just_after_a_restart_gives_a_stranded_group_no_slots() {
     let mut cluster = cluster(ClusterVersion::NEWEST, G1);
-    for node in SPARES.into_iter().chain(HOLDERS) {
-        cluster.crash(node);
-    }
+    cluster.crash_each(SPARES.into_iter().chain(HOLDERS));
     for node in HOLDERS {
         cluster.start(node);
         cluster.step(node, Input::SuperviseAtFirstStart { balances: false });
@@ -154,9 +137,7 @@ fn repair_replaces_a_stranded_group_unless_it_is_paused() {
 fn an_upgrade_from_version_5_ends_once_lost_spares_are_removed() {
     let mut cluster = cluster(ClusterVersion::FIFTH, G1);
     lose_spares(&mut cluster);
-    for node in HOLDERS {
-        cluster.restart(node);
-    }
+    cluster.restart_each(HOLDERS);
     drain_spares(&mut cluster);
     for node in SPARES {
         cluster.governed(N1, &PlacementOperation::RemoveNode { node });

@@ -19,11 +19,11 @@ use sunstar::wire::client::{
 
 use super::bit_rot::BitRot;
 use super::client::{key_of, reply_of};
-use super::cluster::{Cluster, Faults};
+use super::cluster::{Cluster, Faults, seeds};
 
 const NODES: u64 = 3;
 const GROUPS: u32 = 2;
-const CLIENTS: usize = 6;
+const CLIENTS: u64 = 6;
 const STORM_ROUNDS: usize = 3_000;
 const CALM_ROUNDS: usize = 20_000;
 /// Rounds after which a client asks again, elsewhere.
@@ -102,33 +102,23 @@ impl Storm {
         // So few that most followers that were away need what left memory.
         cluster.entries_memory_max = 2 << 10;
         cluster.restart_all();
-        let keys: Vec<String> =
-            (1..=GROUPS).map(|group| key_of(&cluster, GroupId(group), "storm")).collect();
-        let groups: Vec<(GroupId, &str)> = (1..=GROUPS)
-            .map(GroupId)
-            .zip(keys.iter().map(String::as_str))
-            .cycle()
-            .take(CLIENTS)
-            .collect();
-        let client = |number: usize| {
-            let (group, key) = groups[number];
-            Client {
-                number: number as u64,
-                group,
-                key: key.to_owned(),
-                session: SessionId(0),
-                sequence: 0,
-                doing: Doing::Opening,
-                connection: ConnectionId(0),
-                asked: 0,
-                connections: 0,
-                acknowledged: Vec::new(),
-            }
+        let client = |(number, group)| Client {
+            number,
+            group,
+            key: key_of(&cluster, group, "storm"),
+            session: SessionId(0),
+            sequence: 0,
+            doing: Doing::Opening,
+            connection: ConnectionId(0),
+            asked: 0,
+            connections: 0,
+            acknowledged: Vec::new(),
         };
+        let clients = (0..CLIENTS).zip((1..=GROUPS).map(GroupId).cycle()).map(client).collect();
         Self {
             cluster,
             random: fastrand::Rng::with_seed(!seed),
-            clients: (0..CLIENTS).map(client).collect(),
+            clients,
             round: PATIENCE,
             leaders: BTreeMap::new(),
             lengths: BTreeMap::new(),
@@ -320,11 +310,7 @@ impl Storm {
         self.cluster.faults = Faults::default();
         self.cluster.cuts.clear();
         self.cluster.full.clear();
-        for id in (1..=NODES).map(NodeId) {
-            if !self.cluster.is_up(id) {
-                self.cluster.start(id);
-            }
-        }
+        self.cluster.start_stopped();
     }
 
     /// Takes a client's answer, or asks again when its patience is at an end.
@@ -458,13 +444,6 @@ impl Client {
     }
 }
 
-/// The seeds to run: `SUNSTAR_STORMS=a..b`, else a few.
-fn seeds() -> std::ops::Range<u64> {
-    let Ok(text) = std::env::var("SUNSTAR_STORMS") else { return 0..24 };
-    let (first, end) = text.split_once("..").expect("SUNSTAR_STORMS=first..end");
-    first.parse().expect("a number")..end.parse().expect("a number")
-}
-
 /// A replica lost its snapshot, and went by entries in segments that the snapshot had freed.
 #[test]
 fn a_lost_snapshot_and_a_later_lost_disk_leave_a_majority() {
@@ -475,7 +454,8 @@ fn a_lost_snapshot_and_a_later_lost_disk_leave_a_majority() {
 fn storms_break_no_promise() {
     let (mut crashes, mut replacements, mut appends, mut reads) = (0, 0, 0, 0);
     let (mut no_room, mut log_reads, mut rot, mut forgotten) = (0, 0, Rot::default(), 0);
-    for seed in seeds() {
+    let seeds = seeds("SUNSTAR_STORMS", 0..24);
+    for seed in seeds.clone() {
         // The seed of a failure is the last one printed.
         println!("storm {seed}");
         let mut storm = Storm::new(seed);
@@ -497,7 +477,7 @@ fn storms_break_no_promise() {
          appends and {reads} reads acknowledged, {no_room} times a full disk, {log_reads} reads of logs; \
          bits flipped: {repaired} repaired, {refused} refused, {harmless} harmless"
     );
-    let seeds = seeds().count();
+    let seeds = seeds.count();
     assert!(no_room > seeds, "{no_room} times a full disk: too roomy");
     assert!(log_reads > 0, "nobody was ever far enough behind");
     assert!(repaired > seeds / 4, "{repaired} disks repaired: too sound");

@@ -1,12 +1,10 @@
 //! Snapshots sent over links that fail.
 
-use sunstar::base::{GroupId, NodeId};
-use sunstar::wire::client::OperationKind;
+use sunstar::base::NodeId;
 
 use super::client::Client;
-use super::cluster::Cluster;
+use super::cluster::{Cluster, G1};
 
-const G1: GroupId = GroupId(1);
 const SEGMENT_BYTES: usize = 8 << 20;
 const KEYS: u64 = 24;
 const VALUE_BYTES: usize = 200 << 10;
@@ -31,7 +29,7 @@ impl Scene {
         cluster.crash(far);
         for i in 0..KEYS * 12 {
             let value = vec![u8::try_from(i / KEYS).expect("small"); VALUE_BYTES];
-            client.write(&mut cluster, OperationKind::Put, &format!("k{}", i % KEYS), &value);
+            client.put(&mut cluster, &format!("k{}", i % KEYS), &value);
         }
         assert!(cluster.status(leader).snapshots > 0, "the log was trimmed");
         cluster.start(far);
@@ -54,8 +52,7 @@ impl Scene {
     }
 
     fn finish(mut self) -> u64 {
-        self.cluster.run_until(20_000, Cluster::is_settled_and_up);
-        self.cluster.assert_replicas_agree();
+        self.cluster.assert_all_converge(20_000);
         assert!(self.cluster.status(self.far).groups[0].snapshot_index.0 > 0, "by a snapshot");
         self.sent()
     }
@@ -112,7 +109,7 @@ fn a_new_leader_sends_its_own() {
     scene.run_until_sent(STATE_BYTES / 2);
     scene.cluster.crash(scene.leader);
     // The far node votes, and gets what it lacks from whoever wins.
-    scene.cluster.run_until(5_000, |cluster| cluster.leader(G1).is_some());
+    scene.cluster.await_leader(5_000, G1);
     scene.cluster.start(scene.leader);
     scene.finish();
 }

@@ -1,18 +1,15 @@
 //! What a core measures of its groups' bytes and commands.
 
-use sunstar::base::{GroupId, NodeId, Slot};
+use sunstar::base::{NodeId, Slot};
 use sunstar::kv::Limits;
 use sunstar::reactor::CoreUsage;
 
-use super::client::{Client, key_of};
-use super::cluster::Cluster;
+use super::cluster::{Cluster, G1};
 use super::front_door::Door;
 use super::redis_databases::with_keys;
 
-const G1: GroupId = GroupId(1);
-
 fn usage(cluster: &mut Cluster, node: NodeId) -> CoreUsage {
-    cluster.nodes.get_mut(&node).expect("it runs").reactor.take_usage()
+    cluster.reactor_mut(node).take_usage()
 }
 
 #[test]
@@ -33,8 +30,7 @@ fn a_group_that_runs_one_long_script_after_another_has_its_true_bytes() {
     // Each script takes longer than the next one takes to come.
     for number in 2..12 {
         let client = door.connect(number);
-        door.ask(client, &with_keys(&door, script));
-        door.pass(37);
+        door.ask_and_pass(client, &with_keys(&door, script), 37);
         sizes.push(bytes(&mut door));
     }
     assert!(sizes[0] >= 10_000 && sizes.is_sorted() && sizes[10] >= 30_000, "{sizes:?}");
@@ -42,10 +38,8 @@ fn a_group_that_runs_one_long_script_after_another_has_its_true_bytes() {
 
 #[test]
 fn a_follower_counts_the_reads_that_it_serves_and_no_writes() {
-    let mut cluster = Cluster::new(3, 1, 4 << 20, 1);
-    let (mut client, key) = (Client::open(&mut cluster, 1, G1), key_of(&cluster, G1, "k"));
-    let leader = cluster.leader(G1).expect("it has answered");
-    let follower = cluster.ids().into_iter().find(|&it| it != leader).expect("there are three");
+    let (mut cluster, mut client, key) = Cluster::new(3, 1, 4 << 20, 1).with_client();
+    let (_, follower) = cluster.leader_and_follower(G1);
     client.append_times(&mut cluster, &key, 64, b"x");
     cluster.run_until(1_000, |cluster| cluster.is_settled());
     let written = usage(&mut cluster, follower);

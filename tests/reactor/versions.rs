@@ -4,10 +4,9 @@ use sunstar::base::{ClusterVersion, CoreId, GroupId, NodeId};
 use sunstar::reactor::{Effects, GroupRefusal, Input, PlacementOperation, Recovered};
 use sunstar::wire::client::OperationKind;
 
-use super::client::{Client, key_of};
-use super::cluster::Cluster;
+use super::client::Client;
+use super::cluster::{Cluster, G1};
 
-const G1: GroupId = GroupId(1);
 const ROUNDS: usize = 5_000;
 
 /// Of all groups on all nodes.
@@ -31,17 +30,14 @@ fn exchange(cluster: &mut Cluster, id: NodeId, is_older: bool) {
         cluster.older.remove(&id);
     }
     cluster.start(id);
-    cluster.run_until(ROUNDS, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
+    cluster.await_led(ROUNDS, 1);
 }
 
 fn started_by_an_older_program(seed: u64) -> Cluster {
     let mut cluster = Cluster::new(3, 2, 8 << 20, seed);
-    cluster.before_the_first_start();
     cluster.older = (1..=3).map(NodeId).collect();
-    for id in cluster.older.clone() {
-        cluster.start(id);
-    }
-    cluster.run_until(ROUNDS, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
+    cluster.restart_blank();
+    cluster.await_led(ROUNDS, 1);
     cluster
 }
 
@@ -53,7 +49,7 @@ fn a_new_cluster_goes_by_the_newest_version_at_once() {
         cluster.assert_converges(ROUNDS);
         // It is in the logs, and in the snapshots that take their place.
         cluster.restart_all();
-        cluster.run_until(ROUNDS, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
+        cluster.await_led(ROUNDS, 1);
         assert_eq!(versions(&cluster), [ClusterVersion::NEWEST.0]);
     }
 }
@@ -61,9 +57,7 @@ fn a_new_cluster_goes_by_the_newest_version_at_once() {
 /// Every node is exchanged under writes; the first one goes back once before the last one comes.
 #[test]
 fn a_version_waits_for_the_last_node() {
-    let mut cluster = started_by_an_older_program(2);
-    let mut client = Client::open(&mut cluster, 1, G1);
-    let key = key_of(&cluster, G1, "k");
+    let (mut cluster, mut client, key) = started_by_an_older_program(2).with_client();
     let mut length = 0;
     let steps = [(1, false), (2, false), (1, true), (1, false), (3, false)];
     for (step, (node, is_older)) in steps.into_iter().enumerate() {
@@ -144,9 +138,7 @@ fn the_first_version_keeps_the_epochs_it_needs_and_may_end_in_the_middle_of_a_mo
     cluster.run_rounds(500);
     let refusal = scatter(&mut cluster).expect("more than the history holds");
     assert!(refusal.message.contains("oldest epoch"), "{refusal:?}");
-    for id in cluster.ids() {
-        cluster.step(id, Input::HoldVersion { newest: ClusterVersion::NEWEST });
-    }
+    cluster.hold_version(ClusterVersion::NEWEST);
     cluster.run_until(500, |cluster| versions(cluster) == [ClusterVersion::NEWEST.0]);
     assert!(cluster.groups().iter().any(|(_, status)| status.arriving > 0), "nothing moves");
     await_newest_map(&mut cluster);
@@ -158,10 +150,8 @@ fn a_core_without_replicas_splits_nothing_and_hears_the_version_from_its_neighbo
     let (node, informed, idle) = (NodeId(1), CoreId(1), CoreId(2));
     let mut cluster = Cluster::new(3, 1, 128 << 10, 8);
     await_version(&mut cluster, ClusterVersion::NEWEST);
-    let (mut client, key) = (Client::open(&mut cluster, 1, G1), key_of(&cluster, G1, "k"));
-    for _ in 0..50 {
-        client.write(&mut cluster, OperationKind::Put, &key, &vec![7; 20_000]);
-    }
+    let (mut client, key) = Client::with_key(&mut cluster, G1);
+    client.put_times(&mut cluster, &key, 50, &vec![7; 20_000]);
     cluster.crash(node);
     let (now, mut effects) = (cluster.now, Effects::default());
     let mut reactor = cluster.start_core(node, idle, Recovered::default());
@@ -180,11 +170,10 @@ fn a_core_without_replicas_splits_nothing_and_hears_the_version_from_its_neighbo
 fn a_node_without_replicas_splits_only_once_it_has_met_an_older_program() {
     for is_older in [true, false] {
         let (mut cluster, spare) = (Cluster::new(4, 1, 8 << 20, 9), NodeId(4));
-        cluster.before_the_first_start();
         cluster.older.extend(is_older.then_some(NodeId(1)));
-        (1..=4).for_each(|id| cluster.start(NodeId(id)));
+        cluster.restart_blank();
         let advice = |cluster: &Cluster| cluster.reactor(spare).can_commit_across(cluster.now);
-        cluster.run_until(ROUNDS, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
+        cluster.await_led(ROUNDS, 1);
         assert!(cluster.replicas(spare).is_empty());
         cluster.restart(spare);
         assert_eq!(advice(&cluster), None);

@@ -1,9 +1,9 @@
 //! Reads are confirmed by a majority, which need not be everybody.
 
 use sunstar::base::{GroupId, NodeId};
-use sunstar::wire::client::{OperationKind, Outcome};
+use sunstar::wire::client::Outcome;
 
-use super::client::{Client, key_of};
+use super::client::Client;
 use super::cluster::Cluster;
 
 const GROUP: GroupId = GroupId(1);
@@ -19,9 +19,8 @@ impl Reader {
     fn new(seed: u64) -> Self {
         let mut cluster = Cluster::new(3, 1, 1 << 20, seed);
         cluster.run_until(4_000, |cluster| cluster.sleeps());
-        let (mut client, key) =
-            (Client::open(&mut cluster, 1, GROUP), key_of(&cluster, GROUP, "k"));
-        client.write(&mut cluster, OperationKind::Put, &key, b"v");
+        let (mut client, key) = Client::with_key(&mut cluster, GROUP);
+        client.put(&mut cluster, &key, b"v");
         cluster.run_until(4_000, |cluster| cluster.sleeps());
         let leader = cluster.leader(GROUP).expect("settled");
         Self { cluster, client, leader, key }

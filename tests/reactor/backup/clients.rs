@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use sunstar::base::{ConnectionId, GroupId, Micros, Time};
-use sunstar::wire::client::{OperationKind, Outcome, RequestBuilder, Status, encode_open_session};
+use sunstar::wire::client::{OperationKind, Outcome, Status, encode_open_session};
 
-use crate::client::{Client, Reply, reply_of};
+use crate::client::{Client, Reply, read_frame, reply_of};
 use crate::cluster::Cluster;
 
 /// After this long without a reply, a client asks another node.
@@ -98,9 +98,7 @@ impl Counter {
             self.sent[0] = Some((connection, now));
         }
         if self.sent[1].is_none() && random.u8(..4) == 0 {
-            let mut builder = RequestBuilder::new();
-            builder.push_get(self.key.as_bytes());
-            let frame = |request, out: &mut Vec<u8>| builder.encode_read(request, group, out);
+            let frame = read_frame(group, &self.key);
             self.sent[1] = Some((self.reader.send(cluster, node, &frame), now));
         }
     }

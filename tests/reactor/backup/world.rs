@@ -47,9 +47,7 @@ impl World {
     pub(super) fn new(seed: u64) -> Self {
         let lease = (seed % 2 == 1).then_some(Lease { drift_percent: 10 });
         let mut cluster = Cluster::with_leases(NODES, 2, 8 << 20, seed, lease);
-        cluster.run_until(2_000, |cluster| {
-            (1..=2).all(|group| cluster.leader(GroupId(group)).is_some()) && cluster.is_settled()
-        });
+        cluster.await_led(2_000, 2);
         Self {
             cluster,
             random: fastrand::Rng::with_seed(seed),
@@ -151,14 +149,8 @@ impl World {
 
     fn heal(&mut self) {
         self.cluster.faults = Faults::default();
-        for node in (1..=NODES).map(NodeId) {
-            if !self.cluster.is_up(node) {
-                self.cluster.start(node);
-            }
-        }
-        for (from, to) in std::mem::take(&mut self.cluster.cuts) {
-            self.cluster.reset_link(from, to);
-        }
+        self.cluster.start_stopped();
+        self.cluster.mend_cuts();
     }
 
     /// Replaces the present fault with another.
@@ -169,7 +161,7 @@ impl World {
             0 => self.cluster.crash(node),
             1 => {
                 let others = (1..=NODES).map(NodeId).filter(|&other| other != node);
-                self.cluster.cuts.extend(others.flat_map(|other| [(node, other), (other, node)]));
+                self.cluster.cut_off(node, others);
             }
             2 | 3 => {
                 self.cluster.faults = Faults { lost_percent: 2, doubled_percent: 5, delay_max: 3 }

@@ -1,16 +1,15 @@
 //! Sequences of steps that many tests take.
 
-use sunstar::base::{GroupId, NodeId, Slot};
-use sunstar::reactor::PlacementOperation;
+use sunstar::base::{ClusterVersion, GroupId, NodeId, Slot};
+use sunstar::reactor::{GroupMembers, GroupOperation, Input, PlacementOperation, Reactor};
 
-use super::Cluster;
+use super::{Cluster, G1};
+use crate::client::Client;
 
 impl Cluster {
     /// Runs until the first `groups` groups have leaders and every replica has applied its log.
     pub(crate) fn once_led(mut self, groups: u32) -> Self {
-        self.run_until(1_000, |it| {
-            (1..=groups).all(|group| it.leader(GroupId(group)).is_some()) && it.is_settled()
-        });
+        self.await_led(1_000, groups);
         self
     }
 
@@ -47,5 +46,114 @@ impl Cluster {
     pub(crate) fn move_slot(&mut self, slot: Slot, to: GroupId) {
         let slots = vec![(slot.number(), slot.number())];
         self.governed(NodeId(1), &PlacementOperation::Move { slots, to });
+    }
+
+    /// Returns the cluster with a client of the first group and a key of that group.
+    pub(crate) fn with_client(mut self) -> (Self, Client, String) {
+        let (client, key) = Client::with_key(&mut self, G1);
+        (self, client, key)
+    }
+
+    /// Waits at most `rounds` until the first `groups` groups have leaders and all logs are applied.
+    pub(crate) fn await_led(&mut self, rounds: usize, groups: u32) {
+        self.run_until(rounds, |it| {
+            (1..=groups).all(|group| it.leader(GroupId(group)).is_some()) && it.is_settled()
+        });
+    }
+
+    pub(crate) fn await_leader(&mut self, rounds: usize, group: GroupId) -> NodeId {
+        self.run_until(rounds, |it| it.leader(group).is_some());
+        self.leader(group).expect("waited for above")
+    }
+
+    /// Asserts that `group` has no leader in any of the next `rounds` rounds.
+    pub(crate) fn assert_leaderless(&mut self, rounds: usize, group: GroupId, reason: &str) {
+        for _ in 0..rounds {
+            self.round();
+            assert_eq!(self.leader(group), None, "{reason}");
+        }
+    }
+
+    /// Asserts that all nodes are up and reach the same index and state within `rounds`.
+    pub(crate) fn assert_all_converge(&mut self, rounds: usize) {
+        self.run_until(rounds, Self::is_settled_and_up);
+        self.assert_replicas_agree();
+    }
+
+    pub(crate) fn crash_each(&mut self, ids: impl IntoIterator<Item = NodeId>) {
+        ids.into_iter().for_each(|id| self.crash(id));
+    }
+
+    pub(crate) fn start_each(&mut self, ids: impl IntoIterator<Item = NodeId>) {
+        ids.into_iter().for_each(|id| self.start(id));
+    }
+
+    pub(crate) fn restart_each(&mut self, ids: impl IntoIterator<Item = NodeId>) {
+        ids.into_iter().for_each(|id| self.restart(id));
+    }
+
+    /// Starts every node that is down, in ascending order.
+    pub(crate) fn start_stopped(&mut self) {
+        let stopped: Vec<_> = self.disks.keys().copied().filter(|&id| !self.is_up(id)).collect();
+        self.start_each(stopped);
+    }
+
+    /// Repeats the cluster's first start, with empty disks and the current settings.
+    pub(crate) fn restart_blank(&mut self) {
+        self.before_the_first_start();
+        self.start_stopped();
+    }
+
+    /// Restarts all nodes with a memory limit of `bytes`.
+    pub(crate) fn restart_with_memory(&mut self, bytes: u64) {
+        self.memory_max = bytes;
+        self.restart_all();
+    }
+
+    /// Sets the newest cluster version that the running nodes may adopt.
+    pub(crate) fn hold_version(&mut self, newest: ClusterVersion) {
+        self.ids().into_iter().for_each(|id| self.step(id, Input::HoldVersion { newest }));
+    }
+
+    /// Drops all traffic between two nodes, in both directions.
+    pub(crate) fn cut(&mut self, one: NodeId, other: NodeId) {
+        self.cuts.extend([(one, other), (other, one)]);
+    }
+
+    pub(crate) fn cut_off(&mut self, id: NodeId, from: impl IntoIterator<Item = NodeId>) {
+        from.into_iter().for_each(|other| self.cut(id, other));
+    }
+
+    /// Returns all running nodes except `id`.
+    pub(crate) fn others(&self, id: NodeId) -> Vec<NodeId> {
+        self.ids().into_iter().filter(|&other| other != id).collect()
+    }
+
+    /// Asks a node for the members of `group`. Returns `None` after a rejection or a timeout.
+    pub(crate) fn members(&mut self, asked: NodeId, group: GroupId) -> Option<GroupMembers> {
+        self.administer(asked, group, GroupOperation::Members {})?.ok()
+    }
+
+    /// Returns the members of `group` according to the shard map of node `id`.
+    pub(crate) fn mapped_members(&self, id: NodeId, group: GroupId) -> Vec<NodeId> {
+        self.map_of(id).group(group).expect("listed").members.clone()
+    }
+
+    pub(crate) fn reactor_mut(&mut self, id: NodeId) -> &mut Reactor {
+        &mut self.nodes.get_mut(&id).expect("it runs").reactor
+    }
+
+    /// Restores all cut links, and notifies each running sender that its link was reset.
+    pub(crate) fn mend_cuts(&mut self) {
+        for (from, to) in std::mem::take(&mut self.cuts) {
+            if self.is_up(from) {
+                self.reset_link(from, to);
+            }
+        }
+    }
+
+    /// Returns whether the first node's replica of `group` serves `slot`.
+    pub(crate) fn serves(&self, group: GroupId, slot: Slot) -> bool {
+        self.reactor(NodeId(1)).served_slots(group).is_some_and(|slots| slots.contains(slot))
     }
 }

@@ -21,12 +21,9 @@ fn door_before(cluster: Cluster) -> Door {
 /// A transaction has its home in B's slot 15495, and has committed. A's slot 3300 is still held.
 fn committed() -> Past {
     let Past { cluster, images } = Past::new();
-    let mut door = door_before(cluster);
-    let client = door.connect(1);
+    let (mut door, client) = door_before(cluster).with_client();
     door.lost = Some(b"\x03\0\0\0RUN");
-    door.ask(client, "MSET a 1 b 1");
-    door.pass(300);
-    assert_eq!(door.heard(client), "+OK");
+    assert_eq!(door.say_within(client, "MSET a 1 b 1", 300), "+OK");
     let mut past = Past { cluster: door.cluster, images };
     past.rest();
     past
@@ -61,8 +58,7 @@ fn assert_outcome(mut cluster: Cluster, line: Option<&str>, values: &str) {
     let epoch = history(&mut cluster).remove(0);
     let slots = epoch.split_once("left in part: ").map(|(_, slots)| slots);
     assert_eq!(slots, line.map(|_| "3300,15495"), "{epoch}");
-    let mut door = resolved(cluster);
-    let client = door.connect(1);
+    let (mut door, client) = resolved(cluster).with_client();
     assert_eq!(door.say(client, "MGET a b"), values);
 }
 

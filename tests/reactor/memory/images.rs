@@ -2,7 +2,7 @@
 
 use sunstar::base::{AlignedBuf, ConnectionId, GroupId, NodeId, Slot, WallTime};
 use sunstar::reactor::PlacementOperation;
-use sunstar::wire::client::{OperationKind, encode_map_request, parse_reply};
+use sunstar::wire::client::{encode_map_request, parse_reply};
 use sunstar::wire::frame::scan_trusted;
 use sunstar::wire::map::{ClusterView, parse_map_reply};
 use sunstar_backup::{Backup, BackupError, Host, Identity, Progress, Question, Replica, Response};
@@ -39,7 +39,7 @@ impl Scene {
         let keys: Vec<_> =
             (0..bytes / VALUE.len() as u64).map(|it| format!("{prefix}{it}")).collect();
         for key in &keys {
-            client.write(&mut cluster, OperationKind::Put, key, &VALUE);
+            client.put(&mut cluster, key, &VALUE);
         }
         let members = cluster.holders(G1);
         Self {
@@ -60,10 +60,8 @@ impl Scene {
             self.written += 1;
         }
         if let (None, Some(leader)) = (self.awaited, self.cluster.leader(G1)) {
-            self.client.sequence += 1;
             let key = &self.keys[self.written % self.keys.len()];
-            let frame = self.client.frame(OperationKind::Put, key, &VALUE);
-            self.awaited = Some(self.client.send(&mut self.cluster, leader, &frame));
+            self.awaited = Some(self.client.send_put(&mut self.cluster, leader, key, &VALUE));
         }
         self.cluster.round();
         for &node in &self.members {

@@ -23,8 +23,7 @@ fn time_until_refused(cluster: &mut Cluster, writer: &mut Writer) -> Micros {
 
 #[test]
 fn slots_leave_a_group_whose_nodes_are_full() {
-    let mut cluster = started(4, 4, MEMORY);
-    let mut writer = Writer::new(&mut cluster, G1);
+    let (mut cluster, mut writer) = with_writer(4, 4, MEMORY);
     let count = writer.fill(&mut cluster, 400);
     let map = cluster.map_of(ONE);
     let [from, to] = [G1, G2].map(|group| map.group(group).expect("listed").members.clone());
@@ -51,9 +50,9 @@ fn a_write_waits_for_gathered_slots_to_spread_but_only_once_and_only_if_there_ar
 
     cluster.governed(ONE, &add_node(4));
     cluster.run_until(ROUNDS, |cluster| cluster.map_of(ONE).nodes.len() == 4);
-    pass(&mut cluster, 100);
+    cluster.run_rounds(100);
     cluster.join(NodeId(4), ONE);
-    pass(&mut cluster, 500);
+    cluster.run_rounds(500);
     assert!(time_until_refused(&mut cluster, &mut writer) > Micros::from_secs(3));
     assert!(time_until_refused(&mut cluster, &mut writer) < soon, "nothing has come of it");
 }

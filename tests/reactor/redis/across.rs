@@ -68,8 +68,7 @@ fn commands_mean_what_they_mean_on_one_server() {
 
 #[test]
 fn a_watched_key_of_any_group_fails_the_transaction() {
-    let mut door = Door::atomic(1);
-    let (client, other) = (door.connect(1), door.connect(2));
+    let (mut door, [client, other]) = Door::atomic(1).with_clients();
     for key in ["a", "b", "c"] {
         door.say(client, "WATCH a b c");
         door.say(other, &format!("SET {key} 1\r\nDEL {key}"));
@@ -82,8 +81,7 @@ fn a_watched_key_of_any_group_fails_the_transaction() {
 
 #[test]
 fn a_script_follows_its_keys_and_runs_once() {
-    let mut door = Door::atomic(1);
-    let client = door.connect(1);
+    let (mut door, client) = Door::atomic(1).with_client();
     door.say(client, "SET b c\r\nSET c 10");
     let chase = "EVAL \"redis.call('incr', KEYS[1]) return redis.call('incr', redis.call('get', 'b'))\" 1 a";
     assert_eq!(door.say(client, &format!("{chase}\r\n{chase}\r\nGET a")), ":11 :12 $1 2");
@@ -123,11 +121,9 @@ fn opposed_transactions_and_local_writes_all_get_through() {
 #[test]
 fn a_gateway_that_dies_at_any_step_leaves_all_or_nothing() {
     let outcomes = (0..24).step_by(2).map(|rounds| {
-        let mut door = Door::atomic(3);
-        let client = door.connect(1);
+        let (mut door, client) = Door::atomic(3).with_client();
         door.say(client, "DEL a b c\r\nDEL b a c");
-        door.ask(client, TRANSFER);
-        door.pass(rounds);
+        door.ask_and_pass(client, TRANSFER, rounds);
         door.restart(rounds % 4 == 0);
         outcome(&mut door)
     });
@@ -138,25 +134,19 @@ fn a_gateway_that_dies_at_any_step_leaves_all_or_nothing() {
 
 #[test]
 fn a_gateway_that_hears_nothing_of_the_commit_releases_nothing() {
-    let mut door = Door::atomic(1);
-    let client = door.connect(1);
+    let (mut door, client) = Door::atomic(1).with_client();
     door.say(client, "DEL a b c\r\nDEL b a c");
     (door.deaf_after, door.resolves) = (Some(&b"TRYHOLD"[..]), false);
-    door.ask(client, TRANSFER);
-    door.pass(5_500);
-    assert!(door.heard(client).ends_with("-UNCERTAIN outcome unknown"));
+    assert!(door.say_within(client, TRANSFER, 5_500).ends_with("-UNCERTAIN outcome unknown"));
     (door.deaf_after, door.resolves) = (None, true);
     assert_eq!(outcome(&mut door), WHOLE);
 }
 
 #[test]
 fn a_decision_stays_until_every_slot_has_run_wherever_it_has_moved() {
-    let mut door = Door::atomic(1);
-    let client = door.connect(1);
+    let (mut door, client) = Door::atomic(1).with_client();
     door.lost = Some(b"\x03\0\0\0RUN");
-    door.ask(client, TRANSFER);
-    door.pass(100);
-    assert!(door.heard(client).ends_with("*3 :-1 :1 :1"));
+    assert!(door.say_within(client, TRANSFER, 100).ends_with("*3 :-1 :1 :1"));
     assert!(door.say_briefly(client, "INCR {a}free").ends_with(":1"), "only the held slots wait");
     for key in [b"a", b"b"] {
         let slot = Slot::of_key(key);
@@ -170,16 +160,13 @@ fn a_decision_stays_until_every_slot_has_run_wherever_it_has_moved() {
 
 #[test]
 fn a_read_of_several_groups_sees_one_moment() {
-    let mut door = Door::atomic(1);
-    let (reader, writer) = (door.connect(1), door.connect(2));
+    let (mut door, [reader, writer]) = Door::atomic(1).with_clients();
     door.say(writer, "MSET a 0 b 0");
     door.lost = Some(b"MGET\x01\0\0\0b");
-    door.ask(reader, "MGET a b");
-    door.pass(50);
+    door.ask_and_pass(reader, "MGET a b", 50);
     door.lost = None;
     door.say(writer, "MSET a 1 b 1");
-    door.settle();
-    assert_eq!(door.heard(reader), "*2 $1 1 $1 1");
+    assert_eq!(door.hear_all(reader), "*2 $1 1 $1 1");
 }
 
 #[test]
@@ -197,15 +184,13 @@ fn a_waiter_of_one_group_is_served_as_soon_as_its_other_slot_is_free() {
 
 #[test]
 fn nothing_is_split_whatever_version_a_gateway_believes_in() {
-    let mut door = Door::atomic(1);
-    let client = door.connect(1);
+    let (mut door, client) = Door::atomic(1).with_client();
     door.gateway.see_version(ClusterVersion::FIRST);
     assert_eq!(door.say(client, "MSETNX a 1 b 2"), ":1");
     let mut door = Door::of_version(1, true, ClusterVersion::THIRD);
     door.gateway.commit_cross_group();
     let client = door.connect(1);
-    door.ask(client, "MSET a 1 b 2");
-    door.pass(5_500);
+    door.ask_and_pass(client, "MSET a 1 b 2", 5_500);
     assert!(
         door.heard(client)
             .starts_with("-TRYAGAIN atomic work across groups needs cluster version 4")
@@ -227,8 +212,7 @@ fn a_reactor_advises_splitting_only_once_it_knows_that_the_version_is_too_low() 
 
 #[test]
 fn blocking_commands_wait_for_keys_of_several_groups() {
-    let mut door = Door::atomic(1);
-    let (waiter, other) = (door.connect(1), door.connect(2));
+    let (mut door, [waiter, other]) = Door::atomic(1).with_clients();
     assert_eq!(
         door.say(waiter, "BLMOVE a b UP LEFT 0\r\nBLMOVE a b LEFT LEFT 0.2"),
         "-ERR syntax error *-1"

@@ -1,6 +1,6 @@
 //! `XREAD BLOCK`, and blocking commands in `ONCE`, on keys of several groups. `a`, `b` and `c` lie in three, `f` in that of `b`.
 
-use sunstar::base::{ConnectionId, NodeId, Slot};
+use sunstar::base::{NodeId, Slot};
 use sunstar::reactor::PlacementOperation;
 use sunstar::resp::View;
 
@@ -8,29 +8,14 @@ use crate::front_door::Door;
 
 const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
 
-/// A cluster and two clients.
-fn door() -> (Door, ConnectionId, ConnectionId) {
-    let mut door = Door::atomic(1);
-    let (one, other) = (door.connect(1), door.connect(2));
-    (door, one, other)
-}
-
 /// A stream with one entry, in a reply.
 fn entry(key: &str, id: &str) -> String {
     format!("*2 $1 {key} *1 *2 $3 {id} *2 $1 f $1 v")
 }
 
-fn session(door: &mut Door, client: ConnectionId) -> String {
-    door.say(client, "SESSION OPEN").rsplit(' ').next().expect("a token").to_owned()
-}
-
-fn has_sent(door: &Door, part: &[u8]) -> bool {
-    door.frames.windows(part.len()).any(|window| window == part)
-}
-
 #[test]
 fn a_reader_of_streams_gets_what_is_added_and_locks_nothing_meanwhile() {
-    let (mut door, reader, writer) = door();
+    let (mut door, [reader, writer]) = Door::atomic(1).with_clients();
     door.say(reader, "SELECT 3");
     door.say(
         writer,
@@ -38,9 +23,8 @@ fn a_reader_of_streams_gets_what_is_added_and_locks_nothing_meanwhile() {
     );
     door.say_briefly(reader, "XREAD BLOCK 0 STREAMS a b c $ $ $\r\nXLEN c");
     door.frames.clear();
-    door.pass(2_000);
-    assert_eq!(door.heard(reader), "");
-    assert!(has_sent(&door, b"XREAD") && !has_sent(&door, b"CROSS"));
+    assert_eq!(door.hear_after(reader, 2_000), "");
+    assert!(door.has_sent(b"XREAD") && !door.has_sent(b"CROSS"));
     door.say_briefly(writer, "MULTI\r\nXADD c 1-1 f v\r\nXADD b 4-1 f v\r\nEXEC");
     assert_eq!(door.hear(reader), format!("*2 {} {} :1", entry("b", "4-1"), entry("c", "1-1")));
     assert_eq!(
@@ -51,12 +35,14 @@ fn a_reader_of_streams_gets_what_is_added_and_locks_nothing_meanwhile() {
 
 #[test]
 fn a_reader_that_keeps_copies_is_told_of_every_stream_that_it_has_named() {
-    let (mut door, reader, writer) = door();
+    let (mut door, [reader, writer]) = Door::atomic(1).with_clients();
     let told = |key: &str| format!(">2 $10 invalidate *1 $1 {key}");
     door.say(reader, "HELLO 3\r\nCLIENT TRACKING ON OPTIN");
     door.pass(100);
-    door.ask(reader, "CLIENT CACHING YES\r\nXREAD BLOCK 0 STREAMS a b $ $");
-    assert_eq!(door.hear(reader), "+OK");
+    assert_eq!(
+        door.say_briefly(reader, "CLIENT CACHING YES\r\nXREAD BLOCK 0 STREAMS a b $ $"),
+        "+OK"
+    );
     door.say_briefly(writer, "XADD a 1-1 f v");
     assert!(door.hear(reader).starts_with("%1 $1 a"));
     for (key, id) in [("b", 2), ("a", 3)] {
@@ -64,8 +50,7 @@ fn a_reader_that_keeps_copies_is_told_of_every_stream_that_it_has_named() {
         assert_eq!(door.hear(reader), told(key));
     }
     for (caching, heard) in [("PING", String::new()), ("CLIENT CACHING YES", told("c"))] {
-        door.ask(reader, &format!("{caching}\r\nXREAD BLOCK 20 STREAMS b c $ $"));
-        door.pass(200);
+        door.ask_and_pass(reader, &format!("{caching}\r\nXREAD BLOCK 20 STREAMS b c $ $"), 200);
         assert!(door.heard(reader).ends_with(" _"), "it times out");
         door.say(writer, "XADD c * f v");
         assert_eq!(door.hear(reader), heard, "{caching}");
@@ -74,9 +59,8 @@ fn a_reader_that_keeps_copies_is_told_of_every_stream_that_it_has_named() {
 
 #[test]
 fn a_reader_of_streams_times_out_and_fails_as_on_one_server() {
-    let (mut door, client, _) = door();
-    door.ask(client, "XREAD BLOCK 300 STREAMS a b $ 0");
-    door.pass(290);
+    let (mut door, [client, _]) = Door::atomic(1).with_clients();
+    door.ask_and_pass(client, "XREAD BLOCK 300 STREAMS a b $ 0", 290);
     assert_eq!((door.heard(client), door.hear(client)), (String::new(), "*-1".to_owned()));
     door.script(
         client,
@@ -95,7 +79,7 @@ fn a_reader_of_streams_times_out_and_fails_as_on_one_server() {
 
 #[test]
 fn a_reader_that_waits_is_not_disturbed_by_another_type_or_by_a_move() {
-    let (mut door, reader, writer) = door();
+    let (mut door, [reader, writer]) = Door::atomic(1).with_clients();
     assert_eq!(door.say_briefly(reader, "XREAD BLOCK 0 STREAMS a b $ $"), "");
     door.say_briefly(writer, "SET a text");
     assert_eq!(door.hear(reader), "");
@@ -112,10 +96,9 @@ fn a_reader_that_waits_is_not_disturbed_by_another_type_or_by_a_move() {
 
 #[test]
 fn a_transaction_at_the_start_of_a_wait_is_read_whole_or_not_at_all() {
-    let (mut door, reader, writer) = door();
+    let (mut door, [reader, writer]) = Door::atomic(1).with_clients();
     door.lost = Some(b"XREVRANGE\x01\0\0\0b");
-    door.ask(reader, "XREAD BLOCK 0 STREAMS a b $ $");
-    door.pass(50);
+    door.ask_and_pass(reader, "XREAD BLOCK 0 STREAMS a b $ $", 50);
     door.lost = None;
     door.say_briefly(writer, "MULTI\r\nXADD a 1-1 f v\r\nXADD b 1-1 f v\r\nEXEC");
     door.pass(4_000);
@@ -146,13 +129,13 @@ fn a_wait_in_once_pops_once_and_a_copy_gets_its_reply() {
             &format!("*1 {}", entry("b", "1-1")),
         ),
     ] {
-        let (mut door, waiter, other) = door();
-        let (copy, token) = (door.connect(3), session(&mut door, other));
+        let (mut door, [waiter, other]) = Door::atomic(1).with_clients();
+        let (copy, token) = (door.connect(3), door.open_session(other));
         let once = format!("ONCE {key} {token} 1 {wait}");
         assert_eq!([waiter, copy].map(|it| door.say_briefly(it, &once)), ["", ""], "{wait}");
         door.frames.clear();
         door.pass(200);
-        assert!(!has_sent(&door, b"CROSS"), "{wait}");
+        assert!(!door.has_sent(b"CROSS"), "{wait}");
         door.say_briefly(other, push);
         assert_eq!([waiter, copy].map(|it| door.hear(it)), [reply, reply], "{wait}");
         assert_eq!(door.say(other, "DEL b"), ":1", "{wait} leaves the second element");
@@ -162,8 +145,8 @@ fn a_wait_in_once_pops_once_and_a_copy_gets_its_reply() {
 
 #[test]
 fn a_wait_in_once_ends_when_its_copy_has_taken_the_only_element() {
-    let (mut door, waiter, other) = door();
-    let once = format!("ONCE a {} 1 BLPOP b c 0", session(&mut door, other));
+    let (mut door, [waiter, other]) = Door::atomic(1).with_clients();
+    let once = format!("ONCE a {} 1 BLPOP b c 0", door.open_session(other));
     assert_eq!(door.say_briefly(waiter, &once), "");
     assert_eq!(door.say_briefly(other, &format!("RPUSH c x\r\n{once}")), ":1 *2 $1 c $1 x");
     assert_eq!(door.hear(waiter), "*2 $1 c $1 x");
@@ -172,13 +155,12 @@ fn a_wait_in_once_ends_when_its_copy_has_taken_the_only_element() {
 #[test]
 fn only_the_timeout_of_a_wait_in_once_is_remembered_as_nothing() {
     for wait in ["BLPOP b c 0.3", "BLMOVE b c LEFT LEFT 0.3", "BLPOP {a}b 0.3"] {
-        let (mut door, waiter, other) = door();
-        let token = session(&mut door, other);
+        let (mut door, [waiter, other]) = Door::atomic(1).with_clients();
+        let token = door.open_session(other);
         let (once, info) = (format!("ONCE a {token} 1 {wait}"), format!("SESSION INFO a {token}"));
         assert_eq!(door.say_briefly(waiter, &once), "");
         assert!(door.say_briefly(other, &info).ends_with("sequences *0"), "{wait}");
-        door.pass(200);
-        assert_eq!(door.heard(waiter), "*-1", "{wait}");
+        assert_eq!(door.hear_after(waiter, 200), "*-1", "{wait}");
         door.say(other, "RPUSH b x\r\nRPUSH {a}b x");
         assert_eq!(
             door.say_briefly(other, &format!("{once}\r\nEXISTS b {{a}}b")),
@@ -190,8 +172,8 @@ fn only_the_timeout_of_a_wait_in_once_is_remembered_as_nothing() {
 
 #[test]
 fn a_wait_in_once_fails_as_in_one_slot() {
-    let (mut door, client, other) = door();
-    let token = session(&mut door, client);
+    let (mut door, [client, other]) = Door::atomic(1).with_clients();
+    let token = door.open_session(client);
     door.script(
         client,
         &format!(
@@ -205,19 +187,16 @@ fn a_wait_in_once_fails_as_in_one_slot() {
     assert_eq!(door.say_briefly(client, &format!("ONCE a {token} 3 BLPOP b c 0")), "");
     door.say_briefly(other, &format!("SESSION CLOSE a {token}"));
     // It learns that at its next renewal.
-    door.pass(1_100);
-    assert!(door.heard(client).starts_with("-SESSION_EXPIRED"));
+    assert!(door.hear_after(client, 1_100).starts_with("-SESSION_EXPIRED"));
 }
 
 #[test]
 fn a_pop_in_once_whose_gateway_dies_at_any_step_is_repeated_without_loss() {
     for rounds in (0..24).step_by(3) {
-        let mut door = Door::atomic(3);
-        let client = door.connect(1);
-        let once = format!("ONCE a {} 1 BLPOP c b 0", session(&mut door, client));
+        let (mut door, client) = Door::atomic(3).with_client();
+        let once = format!("ONCE a {} 1 BLPOP c b 0", door.open_session(client));
         door.say(client, "DEL a b c\r\nRPUSH b x y");
-        door.ask(client, &once);
-        door.pass(rounds);
+        door.ask_and_pass(client, &once, rounds);
         door.restart(true);
         door.pass(4_000);
         let client = door.connect(2);

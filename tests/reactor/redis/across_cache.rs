@@ -2,8 +2,8 @@
 
 use sunstar::base::ConnectionId;
 
-use super::across_scripts::{count_sent, eval, fill, three_groups};
-use super::rivals::{QUIET, doors, interrupt};
+use super::across_scripts::{eval, fill};
+use super::rivals::{QUIET, doors, interrupt, three_groups};
 use crate::front_door::Door;
 
 /// Turns the list `b` by four elements, and returns its first. No write's reply depends on that element.
@@ -28,7 +28,7 @@ fn a_cached_collection_takes_one_read_for_all_its_commands() {
     let client = with_cached_list(&mut door, 1);
     door.frames.clear();
     assert_eq!(door.call(client, &eval(TURN, "a b")), "$4 9961");
-    assert_eq!(count_sent(&door, b"\0ASK"), 3, "one for each key, and one to compare the list");
+    assert_eq!(door.count_sent(b"\0ASK"), 3, "one for each key, and one to compare the list");
     assert!(door.gateway.share_budget(0) > 50_000);
     door.pass(3_000);
     assert_eq!(door.gateway.share_budget(0), 0);
@@ -53,14 +53,12 @@ fn a_cached_collection_is_not_used_after_a_change() {
 
 #[test]
 fn a_change_at_any_moment_comes_before_or_after_a_script_on_a_cached_collection() {
-    let mut door = three_groups();
-    let other = door.connect_to(1);
+    let (mut door, [other]) = three_groups().with_clients_at([1]);
     for step in (0..16).step_by(2) {
         with_cached_list(&mut door, 3);
         let client = interrupt(&mut door, &eval(TURN, "a b"), step);
         door.ask(other, "LSET b 0 x");
-        door.pass(QUIET);
-        door.stalled.clear();
+        door.unstall_after(QUIET);
         door.await_replies(other, 1);
         let seen = [door.await_replies(client, 1), door.call(client, &eval(TURN, "a b"))];
         assert!(seen == ["$1 x", "$4 9957"] || seen == ["$4 9961", "$1 x"], "{step}: {seen:?}");

@@ -4,8 +4,8 @@
 use sunstar::base::{ConnectionId, NodeId};
 use sunstar::kv::Limits;
 
-use super::across_scripts::{count_sent, eval, three_groups};
-use super::rivals::{QUIET, cluster, interrupt, warmed};
+use super::across_scripts::eval;
+use super::rivals::{QUIET, cluster, interrupt, three_groups, warmed};
 use crate::front_door::Door;
 
 /// Writes to `a` and `b`, which are too large to be fetched.
@@ -54,7 +54,7 @@ fn a_script_that_commits_needs_no_read_to_free_its_copies() {
     door.frames.clear();
     assert_eq!(door.call(client, &eval(WRITES, "a b")), "$-1");
     door.pass(QUIET);
-    assert_eq!(count_sent(&door, b"\0ASK"), 4, "each key is described, and then written");
+    assert_eq!(door.count_sent(b"\0ASK"), 4, "each key is described, and then written");
 }
 
 #[test]
@@ -66,8 +66,7 @@ fn a_script_that_runs_again_leaves_no_copy_of_its_earlier_runs() {
             let client = interrupt(&mut door, &eval(&format!("{WRITES} {end}"), "a b"), step);
             door.ask(other, &rival);
             // The rival is stopped at its start, while it holds locks, or not at all.
-            door.pass([0, 14, QUIET][step % 3]);
-            door.stalled.clear();
+            door.unstall_after([0, 14, QUIET][step % 3]);
             door.await_replies(client, 1);
             assert_eq!(door.await_replies(other, 1), "$-1");
             door.pass(QUIET);
@@ -83,8 +82,7 @@ fn a_script_whose_client_leaves_leaves_no_copy() {
     for end in ["", LIMIT] {
         for step in 0..24 {
             let client = door.connect_to(3);
-            door.ask(client, &eval(&format!("{WRITES} {end}"), "a b"));
-            door.pass(step);
+            door.ask_and_pass(client, &eval(&format!("{WRITES} {end}"), "a b"), step);
             seen += replicas_with_copies(&door);
             door.disconnect(client);
             door.pass(2 * QUIET);

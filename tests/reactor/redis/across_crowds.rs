@@ -7,9 +7,8 @@ use fastrand::Rng;
 use sunstar::base::{ConnectionId, NodeId};
 
 use super::across_pipelines::lines;
-use super::across_scripts::{count_sent, three_groups};
 use super::rivals::{
-    QUIET, Repeater, begin_move, cluster, interrupt, multi, owner, repeat, warmed,
+    QUIET, Repeater, begin_move, cluster, interrupt, multi, owner, repeat, three_groups, warmed,
 };
 use crate::front_door::Door;
 
@@ -48,7 +47,7 @@ fn transactions_on_different_groups_share_their_prepares() {
     }
     door.pass(QUIET);
     assert!(clients.iter().all(|&it| door.heard(it) == "+OK"));
-    let prepares = count_sent(&door, HOLD);
+    let prepares = door.count_sent(HOLD);
     assert!(prepares <= 3 * 11, "{prepares} prepares");
 }
 
@@ -62,14 +61,12 @@ fn a_batch_keeps_its_locks_while_another_transaction_ends() {
     door.call(first, &wide("x"));
     door.pass(QUIET);
     door.frames.clear();
-    door.ask(older, "MSET a 0 b 0");
-    door.pass(1);
+    door.ask_and_pass(older, "MSET a 0 b 0", 1);
     door.ask(first, &wide("x"));
-    door.ask(second, &(wide("y") + " b 1"));
-    door.pass(QUIET);
+    door.ask_and_pass(second, &(wide("y") + " b 1"), QUIET);
     assert_eq!([older, first, second].map(|it| door.heard(it)), ["+OK"; 3]);
     assert!(door.gateway.cross_totals().conflicts > 0);
-    assert_eq!(count_sent(&door, b"\x04\0\0\0DROP"), 0);
+    assert_eq!(door.count_sent(b"\x04\0\0\0DROP"), 0);
 }
 
 #[test]
@@ -84,12 +81,10 @@ fn a_silent_group_does_not_stop_a_stranger_that_can_do_without_it() {
 
 #[test]
 fn a_lock_that_lasts_does_not_stop_a_stranger() {
-    let mut door = three_groups();
-    let [needy, other] = [1, 1].map(|node| door.connect_to(node));
+    let (mut door, [needy, other]) = three_groups().with_clients_at([1, 1]);
     interrupt(&mut door, "MSET a 0 b 0", 3);
     door.ask(needy, "MSET c 1 b 1");
-    door.ask(other, "MSET {c}1 1 {b}1 1");
-    door.pass(LATE);
+    door.ask_and_pass(other, "MSET {c}1 1 {b}1 1", LATE);
     assert_eq!([needy, other].map(|it| door.heard(it)), ["", "+OK"]);
 }
 
@@ -118,12 +113,10 @@ fn a_late_batch_whose_commit_was_sent_is_not_split() {
 
 #[test]
 fn a_wait_for_a_lock_is_not_counted_as_lookups() {
-    let mut door = three_groups();
-    let client = door.connect_to(1);
+    let (mut door, [client]) = three_groups().with_clients_at([1]);
     interrupt(&mut door, "MSET a 0 b 0", 3);
     door.ask(client, "MSET c 1 b 1");
-    door.pass(QUIET);
-    door.stalled.clear();
+    door.unstall_after(QUIET);
     assert_eq!(door.await_replies(client, 1), "+OK");
     let info = door.call(client, "INFO stats");
     assert!(info.contains("keyspace_hits:0 keyspace_misses:0 "), "{info}");
@@ -144,7 +137,7 @@ fn closed_loop_pipelines_come_under_one_lock() {
     door.frames.clear();
     regulars[0].answered = 0;
     repeat(&mut door, &mut regulars, 100);
-    let (locks, each) = (count_sent(&door, TAKE) as u64 / 3, regulars[0].answered);
+    let (locks, each) = (door.count_sent(TAKE) as u64 / 3, regulars[0].answered);
     assert!(each >= 8 && locks <= each + 1, "{locks} locks for {each} pipelines of each client");
 }
 

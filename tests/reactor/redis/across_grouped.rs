@@ -3,8 +3,10 @@
 
 use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
 
-use super::across_scripts::{count_sent, eval, three_groups};
-use super::rivals::{QUIET, Repeater, STEPS, begin_move, interrupt, owner, repeat, serves};
+use super::across_scripts::eval;
+use super::rivals::{
+    QUIET, Repeater, STEPS, begin_move, interrupt, owner, repeat, serves, three_groups,
+};
 use crate::front_door::Door;
 
 const KEYS: usize = 30;
@@ -32,8 +34,8 @@ fn common_value(door: &mut Door) -> String {
 fn count_steps(door: &mut Door, client: ConnectionId, commands: &str) -> (usize, usize) {
     door.frames.clear();
     door.say(client, commands);
-    let prepares = count_sent(door, b"\x04\0\0\0HOLD") + count_sent(door, b"\x07\0\0\0PREPARE");
-    (prepares, count_sent(door, b"CROSS\x03\0\0\0RUN"))
+    let prepares = door.count_sent(b"\x04\0\0\0HOLD") + door.count_sent(b"\x07\0\0\0PREPARE");
+    (prepares, door.count_sent(b"CROSS\x03\0\0\0RUN"))
 }
 
 /// A pipeline of a script for each of these keys.
@@ -44,15 +46,13 @@ fn pipeline(source: &str, keys: &str) -> String {
 #[test]
 fn each_other_group_gets_one_prepare_and_one_commit() {
     let script = eval("for _, key in ipairs(KEYS) do redis.call('incr', key) end", &keys());
-    let mut door = Door::atomic_of(3, ClusterVersion::NEWEST);
-    let client = door.connect(1);
+    let (mut door, client) = Door::atomic_of(3, ClusterVersion::NEWEST).with_client();
     door.say(client, &mset(0));
     assert_eq!(count_steps(&mut door, client, &mset(1)), (2, 2));
     assert_eq!(count_steps(&mut door, client, &script), (2, 2));
     assert_eq!(door.say(client, "MGET key:0 key:1 key:2 key:29"), "*4 $1 2 $1 2 $1 2 $1 2");
 
-    let mut door = Door::atomic_of(3, ClusterVersion::FIFTH);
-    let client = door.connect(1);
+    let (mut door, client) = Door::atomic_of(3, ClusterVersion::FIFTH).with_client();
     door.say(client, &mset(0));
     assert_eq!(count_steps(&mut door, client, &mset(1)), (KEYS - 1, KEYS - 1));
 }
@@ -66,10 +66,9 @@ fn clients_share_a_commit_if_they_have_a_group_in_common() {
     door.frames.clear();
     door.ask(clients[0], "MSET a 1 b 1");
     door.ask(clients[1], "MULTI\r\nINCR f\r\nRPUSH {a}list x y\r\nEXEC");
-    door.ask(clients[2], "DEL {a}none c");
-    door.pass(QUIET);
+    door.ask_and_pass(clients[2], "DEL {a}none c", QUIET);
     assert_eq!(clients.map(|it| door.heard(it)), ["+OK", "+OK +QUEUED +QUEUED *2 :1 :2", ":1"]);
-    assert_eq!(count_sent(&door, b"\x04\0\0\0HOLD"), 2, "one for each group beside that of `a`");
+    assert_eq!(door.count_sent(b"\x04\0\0\0HOLD"), 2, "one for each group beside that of `a`");
 }
 
 #[test]
@@ -83,15 +82,14 @@ fn clients_that_come_behind_two_commits_share_the_next_unless_those_wait_for_a_l
         }
         door.frames.clear();
         for (number, &client) in clients.iter().enumerate() {
-            door.ask(client, &format!("MSET {{a}}{number} 1 {{b}}{number} 1"));
-            door.pass(0);
+            door.ask_and_pass(client, &format!("MSET {{a}}{number} 1 {{b}}{number} 1"), 0);
         }
         door.pass(QUIET);
         let answered = clients.iter().filter(|&&it| door.heard(it) == "+OK").count();
         if is_locked {
             assert_eq!(answered, 7);
         } else {
-            assert_eq!((answered, count_sent(&door, b"\x04\0\0\0HOLD")), (9, 3));
+            assert_eq!((answered, door.count_sent(b"\x04\0\0\0HOLD")), (9, 3));
         }
     }
 }
@@ -142,8 +140,7 @@ fn a_slot_moves_under_transactions_that_never_end_and_none_is_torn() {
 
 #[test]
 fn the_scripts_of_a_pipeline_run_in_their_groups() {
-    let mut door = three_groups();
-    let client = door.connect_to(1);
+    let (mut door, [client]) = three_groups().with_clients_at([1]);
     let source = "redis.call('sadd', KEYS[1], 1, 2, 3, 4, 5, 6, 7, 8, 9) \
         local it = redis.call('spop', KEYS[1]) redis.call('set', '{' .. KEYS[1] .. '}taken', it) return tonumber(it)";
     door.frames.clear();
@@ -159,8 +156,7 @@ fn the_scripts_of_a_pipeline_run_in_their_groups() {
 
 #[test]
 fn a_script_that_fails_in_its_group_keeps_its_writes_and_stops_no_other() {
-    let mut door = three_groups();
-    let client = door.connect_to(1);
+    let (mut door, [client]) = three_groups().with_clients_at([1]);
     let source = "local n = redis.call('incr', KEYS[1]) if n == 1 then return n end return redis.error_reply('MINE no')";
     assert_eq!(
         door.call(client, &pipeline(source, "a b b c c f")),
@@ -178,8 +174,7 @@ fn a_script_that_strays_from_its_group_keeps_its_place_in_the_pipeline() {
         ("return redis.call('del', 'b', 'f') + redis.call('publish', 'news', 1)", ":1 :1 :0 :2 :1"),
     ] {
         for key in ["b", "c", "a"] {
-            let mut door = three_groups();
-            let client = door.connect_to(1);
+            let (mut door, [client]) = three_groups().with_clients_at([1]);
             let commands = [pipeline(count, "a c"), eval(stray, key), pipeline(count, "c b")];
             assert_eq!(door.call(client, &commands.join("\r\n")), expected, "{stray} on {key}");
         }
@@ -188,8 +183,7 @@ fn a_script_that_strays_from_its_group_keeps_its_place_in_the_pipeline() {
 
 #[test]
 fn a_long_script_of_a_pipeline_runs_at_the_gateway_instead_of_on_every_replica() {
-    let mut door = three_groups();
-    let client = door.connect_to(1);
+    let (mut door, [client]) = three_groups().with_clients_at([1]);
     let source =
         "for _ = 1, tonumber(redis.call('get', KEYS[1])) do end return redis.call('incr', KEYS[1])";
     for (turns, is_rehearsed) in [(1_000_000, false), (30_000_000, true)] {
@@ -220,25 +214,21 @@ fn the_time_never_goes_back_between_the_scripts_on_a_key() {
 /// Cuts the leader of `key`'s group off from the other nodes, but not from the gateways. Returns that node.
 fn isolate_leader(door: &mut Door, key: &str) -> NodeId {
     let leader = door.cluster.leader(owner(door, key)).expect("the cluster has settled");
-    for other in door.cluster.ids().into_iter().filter(|&it| it != leader) {
-        door.cluster.cuts.extend([(leader, other), (other, leader)]);
-    }
+    door.cluster.cut_off(leader, door.cluster.others(leader));
     leader
 }
 
 #[test]
 fn a_leader_answers_the_first_reads_of_a_script_alone_but_not_the_last() {
-    let mut door = three_groups();
-    let client = door.connect_to(1);
+    let (mut door, [client]) = three_groups().with_clients_at([1]);
     let script = eval("return redis.call('get', 'a') + redis.call('get', 'b')", "a b");
     door.call(client, "MSET a 1 b 1");
     door.call(client, &script);
     door.pass(QUIET);
     isolate_leader(&mut door, "b");
     door.frames.clear();
-    door.ask(client, &script);
-    door.pass(QUIET);
-    assert_eq!(count_sent(&door, b"\x05\0\0\0CHECK"), 2, "it has got as far as the validation");
+    door.ask_and_pass(client, &script, QUIET);
+    assert_eq!(door.count_sent(b"\x05\0\0\0CHECK"), 2, "it has got as far as the validation");
     assert_eq!(door.heard(client), "", "another leader may have changed the key");
     door.cluster.cuts.clear();
     assert_eq!(door.await_replies(client, 1), ":2");

@@ -2,8 +2,7 @@
 
 use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
 
-use super::across_scripts::three_groups;
-use super::rivals::{QUIET, STEPS, multi, owner, warm_client};
+use super::rivals::{QUIET, STEPS, multi, owner, three_groups, warm_client};
 use crate::front_door::Door;
 
 /// Rounds within which a new waiter stands in its lines.
@@ -14,8 +13,7 @@ fn crowd(door: &mut Door, count: usize, waits: &[&str], nodes: &[u64]) -> Vec<Co
     let turns = waits.iter().cycle().zip(nodes.iter().cycle()).take(count);
     let block = |(wait, &node): (&&str, &u64)| {
         let worker = door.connect_to(node);
-        door.ask(worker, wait);
-        door.pass(ARRIVAL);
+        door.ask_and_pass(worker, wait, ARRIVAL);
         worker
     };
     turns.map(block).collect()
@@ -77,8 +75,7 @@ fn nor_do_those_of_a_transaction_that_fills_two_queues() {
     let (workers, writer) =
         (crowd(&mut door, 40, &["BLPOP a b 0"], &[1, 2, 3]), door.connect_to(1));
     let pushes = [push("", 20).replace(" b ", " a "), push("", 20)];
-    door.ask(writer, &multi(&pushes.join("; ")));
-    door.pass(2 * QUIET);
+    door.ask_and_pass(writer, &multi(&pushes.join("; ")), 2 * QUIET);
     for (at, worker) in workers.into_iter().enumerate() {
         let (key, job) = (["a", "b"][at / 20], format!("job{}", at % 20));
         assert_eq!(door.heard(worker), format!("*2 $1 {key} ${} {job}", job.len()));
@@ -122,8 +119,7 @@ fn a_guest_that_gets_no_element_keeps_its_place_and_its_timeout() {
     assert!(door.await_replies(workers[0], 1).ends_with("job3"));
     for (key, worker) in [("a", workers[1]), ("b", workers[2])] {
         door.call(writer, &format!("RPUSH {key} x"));
-        door.pass(QUIET);
-        assert_eq!(door.heard(worker), format!("*2 $1 {key} $1 x"));
+        assert_eq!(door.hear_after(worker, QUIET), format!("*2 $1 {key} $1 x"));
     }
     assert_eq!(door.await_replies(workers[3], 1), "*-1");
     assert!((200..240).contains(&(door.now_ms() - since)), "{} ms", door.now_ms() - since);
@@ -143,18 +139,15 @@ fn the_error_of_a_guest_is_its_own() {
 
 #[test]
 fn the_element_of_a_guest_that_leaves_or_is_unblocked_at_any_step_is_not_lost() {
-    let mut door = three_groups();
-    let writer = door.connect_to(1);
+    let (mut door, [writer]) = three_groups().with_clients_at([1]);
     for (step, leaves) in (0..20).flat_map(|step| [(step, true), (step, false)]) {
         let first = crowd(&mut door, 1, &["BLPOP a b 0"], &[2])[0];
         let guest = door.connect_to(1);
         let unblock = door.call(guest, "CLIENT ID").replace(':', "CLIENT UNBLOCK ");
         door.stuck.extend(leaves.then_some(guest));
-        door.ask(guest, "BLPOP a b 0");
-        door.pass(ARRIVAL);
+        door.ask_and_pass(guest, "BLPOP a b 0", ARRIVAL);
         let last = crowd(&mut door, 1, &["BLPOP a b 0"], &[3])[0];
-        door.ask(writer, &push("", 3));
-        door.pass(step);
+        door.ask_and_pass(writer, &push("", 3), step);
         if leaves {
             door.disconnect(guest);
         } else {
@@ -172,15 +165,12 @@ fn the_element_of_a_guest_that_leaves_or_is_unblocked_at_any_step_is_not_lost() 
 
 #[test]
 fn guests_are_served_once_if_the_first_gateway_dies_at_any_step() {
-    let mut door = three_groups();
-    let writer = door.connect_to(1);
+    let (mut door, [writer]) = three_groups().with_clients_at([1]);
     for step in STEPS {
         let (first, wait) = (warm_client(&mut door, 3), "BLMOVE b c LEFT RIGHT 0");
-        door.ask(first, wait);
-        door.pass(ARRIVAL);
+        door.ask_and_pass(first, wait, ARRIVAL);
         let guests = crowd(&mut door, 3, &[wait], &[1, 2]);
-        door.ask(writer, &push("", 4));
-        door.pass(step + 3);
+        door.ask_and_pass(writer, &push("", 4), step + 3);
         door.kill_gateway(NodeId(3), step % 2 == 0);
         door.start_gateway(NodeId(3));
         let replies: Vec<_> = guests.into_iter().map(|it| door.await_replies(it, 1)).collect();

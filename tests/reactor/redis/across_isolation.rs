@@ -1,11 +1,11 @@
 //! Every way to a key honours its lock, whichever step the transaction has reached.
 
 use sunstar::base::NodeId;
-use sunstar::wire::client::{OperationKind, RequestBuilder, Status};
+use sunstar::wire::client::{OperationKind, Status};
 
 use super::histories::recorder::Recorder;
-use super::rivals::{QUIET, STEPS, doors, interrupt, multi, owner};
-use crate::client::Client;
+use super::rivals::{QUIET, STEPS, doors, doors_with_clients, interrupt, multi, owner};
+use crate::client::{Client, read_frame};
 use crate::front_door::Door;
 
 const STRINGS: &[&str] = &["MGET a b c f"];
@@ -117,16 +117,14 @@ fn a_read_notices_a_key_that_came_and_went() {
 
 #[test]
 fn a_key_does_not_expire_under_a_transaction_that_keeps_it() {
-    for mut door in doors(3) {
-        let reader = door.connect_to(1);
+    for (mut door, [reader]) in doors_with_clients(3, [1]) {
         for step in STEPS {
             door.call(reader, "SET b 1 PX 40");
             let keeper = interrupt(&mut door, &multi("SET a 1; PERSIST b"), step);
             door.pass(60);
             // A write beside it gives the group an entry that could remove it.
             door.ask(reader, "SET f 1\r\nEXISTS b");
-            door.pass(QUIET);
-            door.stalled.clear();
+            door.unstall_after(QUIET);
             let (kept, seen) = (door.await_replies(keeper, 4), door.await_replies(reader, 2));
             let left = door.say(reader, "EXISTS b");
             assert!(
@@ -140,16 +138,14 @@ fn a_key_does_not_expire_under_a_transaction_that_keeps_it() {
 #[test]
 fn a_scan_finds_locked_keys_and_those_of_an_answered_transaction() {
     const SCAN: &str = "COUNT 1000 MATCH [bc]";
-    for mut door in doors(3) {
-        let reader = door.connect_to(1);
+    for (mut door, [reader]) in doors_with_clients(3, [1]) {
         for step in STEPS {
             door.say(reader, "DEL a b\r\nSET c 0");
             let writer = interrupt(&mut door, "MSET a 1 b 1 c 1", step);
             let is_answered = door.heard(writer) == "+OK";
             let (mut cursor, mut found) = ("0".to_owned(), String::new());
             while cursor != "0" || found.is_empty() {
-                door.ask(reader, &format!("SCAN {cursor} {SCAN}"));
-                door.pass(QUIET);
+                door.ask_and_pass(reader, &format!("SCAN {cursor} {SCAN}"), QUIET);
                 let page = door.take_replies(reader, 1).unwrap_or_else(|| {
                     door.stalled.clear();
                     door.await_replies(reader, 1)
@@ -176,11 +172,9 @@ fn a_native_write_comes_before_a_transaction_or_after_it() {
         let leader = door.cluster.leader(group).expect("undisturbed");
         for step in STEPS {
             let writer = interrupt(&mut door, &multi("SET a 1; APPEND b t"), step);
-            native.sequence += 1;
-            let frame = native.frame(OperationKind::Append, "b", b"n");
-            let connection = native.send(&mut door.cluster, leader, &frame);
-            door.pass(QUIET);
-            door.stalled.clear();
+            let connection =
+                native.send_write(&mut door.cluster, leader, OperationKind::Append, "b", b"n");
+            door.unstall_after(QUIET);
             door.settle();
             let reply =
                 Client::answer(&mut door.cluster, connection, QUIET).expect("it is answered");
@@ -200,20 +194,14 @@ fn no_replica_reads_the_old_value_once_another_group_has_shown_the_new_one() {
     for mut door in doors(3) {
         let (reader, group) = (door.connect_to(1), owner(&door, "b"));
         let mut native = Client::reader(1, group);
-        let get = |request, out: &mut Vec<u8>| {
-            let mut builder = RequestBuilder::new();
-            builder.push_get(b"b");
-            builder.encode_read(request, group, out);
-        };
+        let get = read_frame(group, "b");
         for step in STEPS {
             door.say(reader, "MSET a old b old");
             interrupt(&mut door, "MSET a new b new", step);
-            door.ask(reader, "GET a");
-            door.pass(QUIET);
+            door.ask_and_pass(reader, "GET a", QUIET);
             let is_shown = door.heard(reader) == "$3 new";
             let reads = [1, 2, 3].map(|node| native.send(&mut door.cluster, NodeId(node), &get));
-            door.pass(QUIET);
-            door.stalled.clear();
+            door.unstall_after(QUIET);
             door.settle();
             for read in reads {
                 let reply = Client::answer(&mut door.cluster, read, QUIET).expect("it is answered");

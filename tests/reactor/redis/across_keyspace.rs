@@ -10,8 +10,7 @@ const REPLACE: &str = "MULTI\r\nFLUSHDB\r\nDECR a\r\nINCR b\r\nRPUSH c x\r\nEXEC
 
 #[test]
 fn they_take_their_places_in_transactions_and_scripts() {
-    let mut door = Door::atomic(1);
-    let client = door.connect(1);
+    let (mut door, client) = Door::atomic(1).with_client();
     // The empty key lies in slot 0, where such work has its home.
     door.say(client, "MSET a 1 b 2 c 3 \"\" 4");
     let reply = door.say(
@@ -45,8 +44,7 @@ fn they_take_their_places_in_transactions_and_scripts() {
 
 #[test]
 fn in_once_they_are_executed_once() {
-    let mut door = Door::atomic(1);
-    let client = door.connect(1);
+    let (mut door, client) = Door::atomic(1).with_client();
     let session = door.say(client, "SESSION OPEN");
     let script = "SELECT 1 => +OK
          MSET a 1 b 1 c 1 => +OK
@@ -75,12 +73,10 @@ fn in_once_they_are_executed_once() {
 #[test]
 fn a_swap_in_once_whose_gateway_dies_at_any_step_is_repeated_safely() {
     for rounds in (0..36).step_by(6) {
-        let mut door = Door::atomic(3);
-        let client = door.connect(1);
+        let (mut door, client) = Door::atomic(3).with_client();
         let session = door.say(client, &format!("{TRANSFER}\r\nSWAPDB 0 1\r\nSESSION OPEN"));
         let swap = format!("ONCE a {} 1 SWAPDB 0 1", session.rsplit(' ').next().expect("a token"));
-        door.ask(client, &swap);
-        door.pass(rounds);
+        door.ask_and_pass(client, &swap, rounds);
         door.restart(true);
         let client = door.connect(2);
         assert_eq!(door.say(client, &swap), "+OK", "{rounds}");
@@ -92,22 +88,19 @@ fn a_swap_in_once_whose_gateway_dies_at_any_step_is_repeated_safely() {
 fn a_script_swaps_databases_from_version_4_on() {
     let swap = "EVAL \"redis.call('set', 'c', 3) redis.call('swapdb', 0, 1) redis.call('set', 'b', 4) \
                 return redis.call('exists', 'a', 'b', 'c')\" 0";
-    let mut door = Door::atomic(1);
-    let client = door.connect(1);
+    let (mut door, client) = Door::atomic(1).with_client();
     door.say(client, "MSET a 1 b 2");
     assert_eq!(door.say(client, &format!("{swap}\r\nMGET a b c")), ":1 *3 $-1 $1 4 $-1");
     assert_eq!(door.say(client, "SELECT 1\r\nMGET a b c"), "+OK *3 $1 1 $1 2 $1 3");
 
-    let mut door = Door::of_version(1, true, ClusterVersion::THIRD);
-    let client = door.connect(1);
+    let (mut door, client) = Door::of_version(1, true, ClusterVersion::THIRD).with_client();
     let refused = door.say(client, "EVAL \"return redis.call('swapdb', 0, 1)\" 0");
     assert!(refused.starts_with("-ERR This Redis command is not allowed from script"), "{refused}");
 }
 
 #[test]
 fn a_watched_key_stops_a_flush_and_a_flush_stops_a_watcher() {
-    let mut door = Door::atomic(1);
-    let (one, other) = (door.connect(1), door.connect(2));
+    let (mut door, [one, other]) = Door::atomic(1).with_clients();
     door.say(one, "MSET a 1 b 1\r\nWATCH b");
     door.say(other, "INCR b");
     assert!(door.say(one, "MULTI\r\nFLUSHALL\r\nEXEC\r\nGET a").ends_with("*-1 $1 1"));
@@ -119,11 +112,9 @@ fn a_watched_key_stops_a_flush_and_a_flush_stops_a_watcher() {
 #[test]
 fn a_gateway_that_dies_at_any_step_leaves_all_flushed_or_nothing() {
     let outcomes = (0..36).step_by(4).map(|rounds| {
-        let mut door = Door::atomic(3);
-        let client = door.connect(1);
+        let (mut door, client) = Door::atomic(3).with_client();
         door.say(client, &format!("{TRANSFER}\r\n{TRANSFER}"));
-        door.ask(client, REPLACE);
-        door.pass(rounds);
+        door.ask_and_pass(client, REPLACE, rounds);
         door.restart(rounds % 8 == 0);
         outcome(&mut door)
     });
@@ -134,13 +125,11 @@ fn a_gateway_that_dies_at_any_step_leaves_all_flushed_or_nothing() {
 
 #[test]
 fn a_held_run_waits_for_held_slots_and_lets_no_slot_leave() {
-    let mut door = Door::atomic(1);
-    let (first, second) = (door.connect(1), door.connect(2));
+    let (mut door, [first, second]) = Door::atomic(1).with_clients();
     door.lost = Some(b"\x03\0\0\0RUN");
     door.say_briefly(first, &format!("SET {{b}}old 1\r\n{TRANSFER}"));
     assert!(door.say_briefly(second, REPLACE).ends_with("+QUEUED"));
-    door.lost = None;
-    door.settle();
+    door.settle_without_loss();
     assert_eq!(door.heard(second), "*4 +OK :-1 :1 :1");
 
     door.say(first, "SET {b}old 1");
@@ -153,13 +142,12 @@ fn a_held_run_waits_for_held_slots_and_lets_no_slot_leave() {
     door.lost = None;
     assert_eq!(outcome(&mut door), WHOLE);
     assert_eq!(door.say(first, "DBSIZE"), ":3");
-    assert!(door.cluster.reactor(NodeId(1)).served_slots(to).unwrap().contains(slot));
+    assert!(door.cluster.serves(to, slot));
 }
 
 #[test]
 fn a_flush_finds_the_slots_that_are_on_their_way() {
-    let mut door = Door::atomic(1);
-    let client = door.connect(1);
+    let (mut door, client) = Door::atomic(1).with_client();
     let keys: Vec<_> = (0..300).map(|number| format!("k{number} 1")).collect();
     door.say(client, &format!("MSET {}", keys.join(" ")));
     let to = door.cluster.map().group_of(Slot::of_key(b"a"));
@@ -170,8 +158,7 @@ fn a_flush_finds_the_slots_that_are_on_their_way() {
 
 #[test]
 fn a_script_adds_up_the_replies_of_many_keys_in_a_few_rounds() {
-    let mut door = Door::atomic(1);
-    let client = door.connect(1);
+    let (mut door, client) = Door::atomic(1).with_client();
     let keys: Vec<_> = (0..1_200).map(|number| format!("k{number} 1")).collect();
     door.say(client, &format!("MSET {}", keys.join(" ")));
     let purge = "local n = 0 for _, key in ipairs(redis.call('keys', '*')) do \
@@ -181,8 +168,7 @@ fn a_script_adds_up_the_replies_of_many_keys_in_a_few_rounds() {
 
 #[test]
 fn a_transaction_that_only_counts_keys_holds_nothing() {
-    let mut door = Door::atomic(1);
-    let client = door.connect(1);
+    let (mut door, client) = Door::atomic(1).with_client();
     door.say(client, "SET a 1");
     let reply = door.say(client, "MULTI\r\nDBSIZE\r\nSELECT 1\r\nKEYS *\r\nPING\r\nEXEC");
     assert!(reply.ends_with("*4 :1 +OK *0 +PONG"), "{reply}");

@@ -2,8 +2,8 @@
 
 use sunstar::base::ConnectionId;
 
-use super::across_scripts::{eval, three_groups};
-use super::rivals::{QUIET, multi};
+use super::across_scripts::eval;
+use super::rivals::{QUIET, multi, three_groups};
 use crate::front_door::Door;
 
 const KILLED: &str = "-ERR Script killed by user with SCRIPT KILL...";
@@ -14,8 +14,7 @@ const ENDLESS: &str = "local n = 0 while true do n = n + 1 redis.call('GET', 'it
 
 /// A cluster in which scripts are overdue after this many milliseconds, and a client of its first node.
 fn with_threshold(milliseconds: u64) -> (Door, ConnectionId) {
-    let mut door = three_groups();
-    let operator = door.connect_to(1);
+    let (mut door, [operator]) = three_groups().with_clients_at([1]);
     let set = format!("CONFIG SET busy-reply-threshold {milliseconds}");
     assert_eq!(door.call(operator, &set), "+OK");
     (door, operator)
@@ -34,13 +33,10 @@ fn a_runaway_is_killed_from_any_node_and_leaves_no_write_and_no_lock() {
     for (node, kill) in [(1, "SCRIPT KILL"), (3, "FUNCTION KILL")] {
         let runner = door.connect_to(node);
         for runaway in &runaways {
-            door.ask(runner, runaway);
-            door.pass(200);
+            door.ask_and_pass(runner, runaway, 200);
             assert_eq!(door.call(operator, kill), "+OK", "{runaway}");
             assert_eq!(door.heard(runner), KILLED, "{runaway}");
-            door.ask(operator, "DEL a b c");
-            door.pass(QUIET);
-            assert_eq!(door.heard(operator), ":0", "{runaway}");
+            assert_eq!(door.say_within(operator, "DEL a b c", QUIET), ":0", "{runaway}");
             assert_eq!(door.call(operator, kill), NOT_BUSY, "{runaway}");
         }
     }
@@ -50,15 +46,19 @@ fn a_runaway_is_killed_from_any_node_and_leaves_no_write_and_no_lock() {
 fn a_script_is_spared_until_it_is_overdue() {
     let (mut door, operator) = with_threshold(400);
     let runner = door.connect_to(2);
-    door.ask(runner, &eval("for n = 1, 60 do redis.call('INCR', 'item:' .. n) end", "a b"));
-    door.pass(QUIET);
-    assert_eq!(door.heard(runner), "");
+    assert_eq!(
+        door.say_within(
+            runner,
+            &eval("for n = 1, 60 do redis.call('INCR', 'item:' .. n) end", "a b"),
+            QUIET
+        ),
+        ""
+    );
     assert_eq!(door.call(operator, "SCRIPT KILL"), NOT_BUSY);
     assert_eq!(door.heard(runner), "$-1");
 
     let since = door.now_ms();
-    door.ask(runner, &eval(ENDLESS, "a b"));
-    door.pass(QUIET);
+    door.ask_and_pass(runner, &eval(ENDLESS, "a b"), QUIET);
     assert_eq!(door.call(operator, "SCRIPT KILL"), "+OK");
     assert_eq!(door.heard(runner), KILLED);
     assert!((400..600).contains(&(door.now_ms() - since)), "{} ms", door.now_ms() - since);
@@ -72,9 +72,7 @@ fn a_script_that_waits_for_the_locks_of_a_runaway_is_spared() {
     assert_eq!(door.call(victim, &counting), ":1");
     door.ask(runner, &eval(&format!("redis.call('KEYS', '*') {ENDLESS}"), "a b"));
     door.pass(2 * QUIET);
-    door.ask(victim, &counting);
-    door.pass(1_200);
-    assert_eq!(door.heard(victim), "");
+    assert_eq!(door.say_within(victim, &counting, 1_200), "");
     assert_eq!(door.call(operator, "SCRIPT KILL"), "+OK");
     assert_eq!([door.heard(runner), door.await_replies(victim, 1)], [KILLED, ":2"]);
 }
@@ -88,8 +86,7 @@ fn the_calls_that_share_a_commit_with_a_runaway_are_executed_once() {
     // The gateway gets to know both scripts, so that their next calls wait for nothing but the first one's commit.
     door.call(first, &format!("{counting}\r\n{runaway} returns"));
     door.pass(QUIET);
-    door.ask(first, &counting);
-    door.pass(1);
+    door.ask_and_pass(first, &counting, 1);
     for (client, script) in [(before, &counting), (runner, &runaway), (behind, &counting)] {
         door.ask(client, script);
     }
@@ -106,8 +103,7 @@ fn the_calls_that_share_a_commit_with_a_runaway_are_executed_once() {
 fn a_transaction_whose_script_is_killed_is_not_executed() {
     let (mut door, operator) = with_threshold(100);
     let runner = door.connect_to(2);
-    door.ask(runner, &multi(&format!("SET c 1; {}", eval(ENDLESS, "a b"))));
-    door.pass(200);
+    door.ask_and_pass(runner, &multi(&format!("SET c 1; {}", eval(ENDLESS, "a b"))), 200);
     assert_eq!(door.call(operator, "SCRIPT KILL\r\nEXISTS c"), "+OK :0");
     let aborted = KILLED.replace("ERR", "EXECABORT Transaction discarded because of:");
     assert_eq!(door.heard(runner), format!("+OK +QUEUED +QUEUED {aborted}"));

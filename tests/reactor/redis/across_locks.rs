@@ -3,10 +3,9 @@
 use sunstar::base::{GroupId, NodeId};
 
 use super::rivals::{
-    QUIET, Repeater, STEPS, begin_move, cluster, doors, entries, interrupt, multi, repeat, serves,
-    warm_client, warmed,
+    QUIET, Repeater, STEPS, begin_move, doors, doors_with_clients, entries, interrupt, multi,
+    repeat, serves, warm_client, warm_door,
 };
-use crate::front_door::Door;
 
 #[test]
 fn busy_transactions_let_other_commands_in() {
@@ -49,11 +48,9 @@ fn commands_that_meet_a_lock_run_before_a_later_transaction() {
                 &multi("INCR d; APPEND b 5"),
             ];
             for (client, write) in clients.into_iter().zip(writes) {
-                door.ask(client, write);
-                door.pass(10);
+                door.ask_and_pass(client, write, 10);
             }
-            door.pass(QUIET);
-            door.stalled.clear();
+            door.unstall_after(QUIET);
             door.pass(QUIET);
             let replies = clients.map(|client| door.heard(client));
             let lengths =
@@ -86,8 +83,7 @@ fn whoever_meets_a_lock_does_not_ask_again_and_again() {
 #[test]
 fn a_dead_gateway_delays_only_the_keys_that_it_has_named() {
     const WRITES: &str = "INCR {a}#; INCR {b}#; INCR {c}#; INCR {d}#; INCR {f}#";
-    for mut door in doors(3) {
-        let bystander = door.connect_to(1);
+    for (mut door, [bystander]) in doors_with_clients(3, [1]) {
         for step in STEPS {
             let clients = [warm_client(&mut door, 3), door.connect_to(3)];
             door.ask(clients[0], &multi(&WRITES.replace('#', &format!("whole{step}"))));
@@ -98,9 +94,15 @@ fn a_dead_gateway_delays_only_the_keys_that_it_has_named() {
             door.pass(step);
             door.kill_gateway(NodeId(3), step % 2 == 0);
             door.pass(5);
-            door.ask(bystander, "EXISTS a b c d f\r\nINCR b\r\nMSET a 1 c 1\r\nDEL a b c");
-            door.pass(2 * QUIET);
-            assert_eq!(door.heard(bystander), ":0 :1 +OK :3", "step {step}");
+            assert_eq!(
+                door.say_within(
+                    bystander,
+                    "EXISTS a b c d f\r\nINCR b\r\nMSET a 1 c 1\r\nDEL a b c",
+                    2 * QUIET
+                ),
+                ":0 :1 +OK :3",
+                "step {step}"
+            );
             door.start_gateway(NodeId(3));
         }
         let since = door.now_ms();
@@ -120,17 +122,15 @@ fn a_dead_gateway_delays_only_the_keys_that_it_has_named() {
 #[test]
 fn a_dead_group_delays_only_the_keys_that_its_transactions_have_named() {
     // The last two nodes are a majority for `c`, but not for `f` or `b`.
-    let mut door = warmed(Door::on_every_node(cluster(5, 5), 0));
+    let mut door = warm_door(5, 5);
     for number in 0..12 {
         let client = door.connect_to(1 + number % 3);
         let write = if number % 2 == 0 { "MSET {c}# 1 {f}# 1" } else { "MSET {b}# 1 {c}# 1" };
-        door.ask(client, &write.replace('#', &number.to_string()));
-        door.pass(1);
+        door.ask_and_pass(client, &write.replace('#', &number.to_string()), 1);
     }
     door.crash(NodeId(4));
     door.crash(NodeId(5));
-    door.pass(300);
-    door.update_view();
+    door.update_view_after(300);
     for node in 1..=3 {
         let client = door.connect_to(node);
         let replies =
@@ -145,7 +145,7 @@ fn a_slot_moves_although_its_locks_overlap_for_ever() {
         &multi("INCR {a}#; INCR {b}#; INCR {c}#"),
         "INCR {a}#\r\nINCR {b}#\r\nINCR {c}#\r\nINCR {d}#",
     ] {
-        let mut door = warmed(Door::on_every_node(cluster(3, 3), 0));
+        let mut door = warm_door(3, 3);
         door.delay_max = 4;
         let start = |own: u64| {
             Repeater::start(&mut door, 1 + own % 3, &writes.replace('#', &own.to_string()))

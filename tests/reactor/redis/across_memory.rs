@@ -37,8 +37,7 @@ fn keys_of_many_slots_are_removed() {
     for (name, keys, told) in [("UNLINK", &keys[..10], ":10"), ("DEL", &keys[..], ":9990")] {
         let args: Vec<_> = [name].into_iter().chain(keys.iter().map(String::as_str)).collect();
         door.ask_with(client, &args);
-        door.settle();
-        assert_eq!(door.heard(client), told);
+        assert_eq!(door.hear_all(client), told);
     }
     assert!(door.say(client, "MSET a 1 b 1").starts_with("-OOM"));
     assert_eq!(door.say(client, "DBSIZE\r\nFLUSHALL\r\nDBSIZE"), ":3 +OK :0");
@@ -57,8 +56,7 @@ fn a_removal_whose_gateway_dies_leaves_nothing_held() {
 
 #[test]
 fn a_gateway_collects_no_more_replies_than_its_budget_holds() {
-    let mut door = Door::atomic(1);
-    let client = door.connect(1);
+    let (mut door, client) = Door::atomic(1).with_client();
     door.say(client, "SETRANGE a 900000 x\r\nSETRANGE b 900000 x\r\nSETRANGE c 900000 x");
     // Other cores hold all of it.
     door.gateway.share_budget(1 << 30);

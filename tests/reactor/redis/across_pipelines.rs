@@ -1,6 +1,6 @@
 //! The order of pipelined commands on keys of several groups. `a`, `b` and `c` lie in three.
 
-use sunstar::base::{ClusterVersion, ConnectionId, GroupId, NodeId, Slot};
+use sunstar::base::{ClusterVersion, ConnectionId, GroupId, Slot};
 
 use crate::front_door::Door;
 
@@ -15,10 +15,6 @@ fn pipelining(door: &mut Door, number: u64) -> ConnectionId {
     let client = door.connect(number);
     door.say(client, "GET a\r\nGET b\r\nGET c");
     client
-}
-
-fn count(bytes: &[u8], part: &[u8]) -> usize {
-    bytes.windows(part.len()).filter(|window| *window == part).count()
 }
 
 pub(super) fn lines(numbers: std::ops::Range<usize>, line: impl Fn(usize) -> String) -> String {
@@ -42,8 +38,7 @@ fn a_command_waits_for_an_earlier_one_whose_slot_is_held() {
             door.say_briefly(writer, commands);
             door.pass(300);
             assert_eq!(door.say_briefly(reader, "GET c"), seen, "`b` is held: {commands}");
-            door.lost = None;
-            door.settle();
+            door.settle_without_loss();
             assert_eq!(door.say(reader, "MGET b c"), "*2 $1 1 $1 1");
         }
     }
@@ -57,8 +52,7 @@ fn whoever_has_seen_a_later_write_waits_for_the_earlier_one() {
     door.say_briefly(writer, WRITES);
     assert_eq!(door.say_briefly(reader, "GET c"), "$1 1");
     assert_eq!(door.say_briefly(reader, "GET b"), "");
-    door.lost = None;
-    door.settle();
+    door.settle_without_loss();
     let (written, read) = (door.heard(writer), door.heard(reader));
     assert_eq!(written.contains("TRYAGAIN"), read == "$-1", "{written}; {read}");
 }
@@ -68,11 +62,9 @@ fn a_command_whose_lock_has_lapsed_does_not_run() {
     let mut door = Door::atomic(1);
     let (writer, reader) = (pipelining(&mut door, 1), door.connect(2));
     door.lost = Some(LATE);
-    door.ask(writer, WRITES);
-    door.pass(2_200);
+    door.ask_and_pass(writer, WRITES, 2_200);
     assert_eq!(door.say_briefly(reader, "GET c\r\nGET b"), "$1 1 $-1");
-    door.lost = None;
-    door.settle();
+    door.settle_without_loss();
     assert!(!door.heard(writer).starts_with("+OK +OK"));
     assert_eq!(door.say(reader, "GET b"), "$-1");
 }
@@ -87,8 +79,7 @@ fn the_locks_of_a_dead_gateway_lapse_and_leave_nothing() {
     door.restart(false);
     let client = door.connect(2);
     assert_eq!(door.say_briefly(client, "MSET a 2 b 2"), "");
-    door.settle();
-    assert_eq!(door.heard(client), "+OK");
+    assert_eq!(door.hear_all(client), "+OK");
     assert_eq!(door.say(client, "DBSIZE\r\nFLUSHALL\r\nDBSIZE"), ":2 +OK :0");
 }
 
@@ -102,13 +93,12 @@ fn a_locked_slot_stays_and_a_flush_waits() {
     let slot = Slot::of_key(b"b");
     let to = GroupId(door.cluster.map().group_of(slot).0 % 3 + 1);
     door.cluster.move_slot(slot, to);
-    let has_moved =
-        |door: &Door| door.cluster.reactor(NodeId(1)).served_slots(to).unwrap().contains(slot);
+
     door.pass(500);
-    assert!(!has_moved(&door));
+    assert!(!door.cluster.serves(to, slot));
     door.lost = None;
     door.pass(4_000);
-    assert!(has_moved(&door));
+    assert!(door.cluster.serves(to, slot));
     assert_eq!(door.say(other, "GET b\r\nFLUSHALL\r\nDBSIZE"), "$4 late +OK :0");
 }
 
@@ -121,8 +111,7 @@ fn reads_behind_one_that_has_found_a_new_value_are_repeated() {
     // `c` is read at once, and `b` only after `c` has been written.
     assert_eq!(door.say_briefly(reader, "GET b\r\nGET c"), "");
     assert_eq!(door.say_briefly(writer, "SET c 1"), "+OK");
-    door.lost = None;
-    door.settle();
+    door.settle_without_loss();
     assert_eq!(door.heard(reader), "$1 0 $1 1");
 }
 
@@ -157,7 +146,7 @@ fn short_pipelines_reads_and_single_slots_lock_nothing() {
     door.say(client, "HSET a f v\r\nRPUSH b x\r\nGET c");
     door.say(client, &lines(0..100, |number| format!("GET k{number}")));
     door.say(client, &lines(0..100, |number| format!("SET {{a}}{number} 1")));
-    assert_eq!(count(&door.frames, TAKE), 0);
+    assert!(!door.has_sent(TAKE));
 }
 
 #[test]
@@ -184,17 +173,14 @@ fn a_group_that_does_not_answer_costs_a_pipeline_one_wait() {
     let (client, other) = (pipelining(&mut door, 1), door.connect(2));
     door.lost = Some(LATE);
     let commands = lines(0..30, |number| format!("SET {{b}}{number} late\r\nSET {{c}}{number} 1"));
-    door.ask(client, &format!("{commands}\r\nSET {{b}} late\r\nSET a 1"));
-    door.pass(500);
+    door.ask_and_pass(client, &format!("{commands}\r\nSET {{b}} late\r\nSET a 1"), 500);
     assert_eq!(door.say_briefly(other, "SET c 1"), "+OK");
-    door.pass(12_000);
-    assert!(door.heard(client).ends_with("+OK"));
+    assert!(door.hear_after(client, 12_000).ends_with("+OK"));
 }
 
 #[test]
 fn a_script_that_uses_other_slots_of_its_group_is_not_confined_by_a_lock() {
-    let mut door = Door::atomic(1);
-    let client = door.connect(1);
+    let (mut door, client) = Door::atomic(1).with_client();
     let group_of = |key: &str| door.cluster.map().group_of(Slot::of_key(key.as_bytes()));
     let near =
         (0..100).map(|number| format!("k{number}")).find(|key| group_of(key) == group_of("a"));
@@ -234,8 +220,7 @@ fn a_survey_waits_for_a_pipeline_that_has_begun_to_take_effect() {
         door.lost = Some(LATE);
         door.say_briefly(writer, WRITES);
         assert_eq!(door.say_briefly(reader, survey), "");
-        door.lost = None;
-        door.settle();
+        door.settle_without_loss();
         assert!(!door.heard(reader).is_empty());
     }
 }
@@ -249,8 +234,7 @@ fn a_reply_to_a_read_does_not_wait_for_later_ones_and_counts_once() {
     let before = door.gateway.totals();
     assert_eq!(door.say_briefly(reader, "GET x\r\nGET b\r\nGET c"), "$-1");
     door.say_briefly(writer, "SET c 1");
-    door.lost = None;
-    door.settle();
+    door.settle_without_loss();
     let after = door.gateway.totals();
     assert_eq!((after.hits - before.hits, after.misses - before.misses), (2, 1));
 }
@@ -273,6 +257,5 @@ fn a_deferred_command_does_not_become_a_long_one_that_others_overtake() {
     let client = pipelining(&mut door, 1);
     door.ask(client, &format!("SET a 1\r\nAPPEND b {}\r\nAPPEND b y", "x".repeat(300)));
     door.gateway.shrink_pieces(200, 64);
-    door.settle();
-    assert_eq!(door.heard(client), "+OK :300 :301");
+    assert_eq!(door.hear_all(client), "+OK :300 :301");
 }

@@ -15,8 +15,7 @@ const POPS: [(&str, &str); 8] = [
 
 #[test]
 fn no_pop_passes_over_a_queue_that_was_filled_with_the_later_one() {
-    let mut door = Door::atomic(1);
-    let (worker, writer) = (door.connect(1), door.connect(2));
+    let (mut door, [worker, writer]) = Door::atomic(1).with_clients();
     for (pop, push) in POPS {
         let fill =
             format!("MULTI\r\n{}\r\n{}\r\nEXEC", push.replace('#', "a"), push.replace('#', "b"));
@@ -24,11 +23,9 @@ fn no_pop_passes_over_a_queue_that_was_filled_with_the_later_one() {
         let early = (0..6).map(|lead| (lead, [(writer, &fill[..]), (worker, pop)]));
         let late = (0..6).chain(45..70).map(|lead| (lead, [(worker, pop), (writer, &fill[..])]));
         for (lead, [first, second]) in early.chain(late) {
-            door.ask(first.0, first.1);
-            door.pass(lead);
+            door.ask_and_pass(first.0, first.1, lead);
             door.ask(second.0, second.1);
-            door.settle();
-            let heard = door.heard(worker);
+            let heard = door.hear_all(worker);
             let is_early = heard == "*-1" && !pop.starts_with('B');
             assert!(heard.contains("$1 a") || is_early, "{pop}, {lead} ms apart: {heard}");
             door.say(writer, "DEL a b");
@@ -53,15 +50,13 @@ fn workers_share_their_rounds_and_go_on_to_the_next_queue() {
 
 #[test]
 fn an_element_of_a_later_queue_goes_back_if_its_client_has_left() {
-    let mut door = Door::atomic(1);
-    let other = door.connect(1);
+    let (mut door, other) = Door::atomic(1).with_client();
     door.say(other, "RPUSH b x y z");
     for pop in ["BLPOP a b 0", "BLMPOP 0 2 a b RIGHT COUNT 2"] {
         for rounds in 0..20 {
             let worker = door.connect(2);
             door.stuck = vec![worker];
-            door.ask(worker, pop);
-            door.pass(rounds);
+            door.ask_and_pass(worker, pop, rounds);
             door.gateway.closed(worker);
             door.settle();
             assert_eq!(door.say(other, "LRANGE b 0 -1"), "*3 $1 x $1 y $1 z", "{pop}: {rounds}");
@@ -71,12 +66,10 @@ fn an_element_of_a_later_queue_goes_back_if_its_client_has_left() {
 
 #[test]
 fn a_pop_whose_outcome_is_unknown_ends_its_connection_without_an_error() {
-    let mut door = Door::atomic(1);
-    let worker = door.connect(1);
+    let (mut door, worker) = Door::atomic(1).with_client();
     door.say(worker, "RPUSH b x");
     door.lost = Some(b"TRYHOLD");
-    door.ask(worker, "BLPOP a b 0");
-    door.pass(6_000);
+    door.ask_and_pass(worker, "BLPOP a b 0", 6_000);
     assert_eq!((door.heard(worker), door.closed), (String::new(), vec![worker]));
 }
 
@@ -88,14 +81,10 @@ fn a_busy_worker_needs_no_look_and_still_takes_the_first_queue_first() {
     assert_eq!(door.say(worker, pop), "*2 $1 b $1 1");
     // A look would ask for this key too.
     door.lost = Some(b"unasked");
-    door.ask(worker, "BLPOP a b unasked 0");
-    door.pass(40);
-    assert_eq!(door.heard(worker), "*2 $1 b $1 2");
+    assert_eq!(door.say_within(worker, "BLPOP a b unasked 0", 40), "*2 $1 b $1 2");
     door.lost = None;
     door.say(worker, "RPUSH a 0");
     for expected in ["*2 $1 a $1 0", "*2 $1 b $1 3", "*2 $1 c $1 4", "*-1"] {
-        door.ask(worker, pop);
-        door.pass(200);
-        assert_eq!(door.heard(worker), expected);
+        assert_eq!(door.say_within(worker, pop, 200), expected);
     }
 }

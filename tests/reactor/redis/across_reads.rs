@@ -12,11 +12,9 @@ fn check_renames(door: &mut Door, read: &str, expected: &[&str]) {
             for rename in ["RENAME a b", "RENAME b a"] {
                 let mut both = [(writer, rename), (reader, read)];
                 both.rotate_left(reads_first.into());
-                door.ask(both[0].0, both[0].1);
-                door.pass(lead);
+                door.ask_and_pass(both[0].0, both[0].1, lead);
                 door.ask(both[1].0, both[1].1);
-                door.settle();
-                let heard = door.heard(reader);
+                let heard = door.hear_all(reader);
                 assert!(expected.contains(&&heard[..]), "{both:?}, {lead} ms apart: {heard}");
                 assert_eq!(door.heard(writer), "+OK");
             }
@@ -27,8 +25,7 @@ fn check_renames(door: &mut Door, read: &str, expected: &[&str]) {
 #[test]
 fn a_key_that_changes_groups_is_seen_once() {
     for (read, expected) in [("KEYS *", &["*1 $1 a", "*1 $1 b"][..]), ("DBSIZE", &[":1"])] {
-        let mut door = Door::atomic(1);
-        let client = door.connect(1);
+        let (mut door, client) = Door::atomic(1).with_client();
         door.say(client, "SET a 1");
         check_renames(&mut door, read, expected);
     }
@@ -36,8 +33,7 @@ fn a_key_that_changes_groups_is_seen_once() {
 
 #[test]
 fn so_is_one_that_is_renamed_between_two_steps_in_one_group() {
-    let mut door = Door::atomic_of(1, ClusterVersion::NEWEST);
-    let client = door.connect(1);
+    let (mut door, client) = Door::atomic_of(1, ClusterVersion::NEWEST).with_client();
     door.say(
         client,
         "SET a 1\r\nEVAL \"for i = 1, 21000 do redis.call('set', '{c}' .. i, 1) end\" 1 c",
@@ -48,16 +44,13 @@ fn so_is_one_that_is_renamed_between_two_steps_in_one_group() {
 
 #[test]
 fn keys_that_only_change_their_values_are_counted_without_a_hold() {
-    let mut door = Door::atomic(1);
-    let (reader, writer) = (door.connect(1), door.connect(2));
+    let (mut door, [reader, writer]) = Door::atomic(1).with_clients();
     door.say(writer, "SET a 0");
     door.ask(reader, "DBSIZE");
     for _ in 0..30 {
-        door.ask(writer, "INCR a");
-        door.pass(1);
+        door.ask_and_pass(writer, "INCR a", 1);
     }
-    door.settle();
-    assert_eq!(door.heard(reader), ":1");
+    assert_eq!(door.hear_all(reader), ":1");
     assert_eq!(door.gateway.cross_totals().committed, 0);
 }
 

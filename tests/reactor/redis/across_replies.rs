@@ -3,8 +3,7 @@
 use sunstar::base::{ClusterVersion, ConnectionId};
 
 use super::across_pipelines::lines;
-use super::across_scripts::three_groups;
-use super::rivals::{QUIET, Repeater, multi, repeat};
+use super::rivals::{QUIET, Repeater, multi, repeat, three_groups};
 use crate::front_door::Door;
 
 /// Sets `count` keys with each of the tags to `bytes` bytes, and returns the `GET`s for them.
@@ -24,8 +23,7 @@ fn a_large_reply_is_not_sent_to_the_primary_slot() {
     for version in [ClusterVersion::FIFTH, ClusterVersion::SIXTH, ClusterVersion::SEVENTH] {
         // The receipt of one group is too large, or only their sum.
         for (tags, bytes) in [("b", 1_500_000), ("bc", 800_000)] {
-            let mut door = Door::atomic_of(3, version);
-            let client = door.connect(1);
+            let (mut door, client) = Door::atomic_of(3, version).with_client();
             let reads = fill(&mut door, client, tags, 1, bytes);
             let reply = door.call(client, &multi(&format!("INCR a; {reads}; INCR b")));
             assert_eq!(reply.matches(&format!("${bytes} ")).count(), tags.len());
@@ -38,14 +36,11 @@ fn a_large_reply_is_not_sent_to_the_primary_slot() {
 #[test]
 fn nobody_waits_while_a_large_reply_travels() {
     for tag in ["a", "b"] {
-        let mut door = three_groups();
-        let [client, other] = [1, 1].map(|node| door.connect_to(node));
+        let (mut door, [client, other]) = three_groups().with_clients_at([1, 1]);
         let reads = fill(&mut door, client, tag, 1, 1_500_000);
         door.lost = Some(b"\0ASK");
         door.ask(client, &multi(&format!("INCR a; {reads}; INCR b")));
-        door.ask(other, "MSET {a}other 1 {b}other 1");
-        door.pass(2 * QUIET);
-        assert_eq!(door.heard(other), "+OK");
+        assert_eq!(door.say_within(other, "MSET {a}other 1 {b}other 1", 2 * QUIET), "+OK");
         assert!(door.heard(client).ends_with("+QUEUED"), "{tag}");
         let elsewhere = door.connect_to(2);
         assert_eq!(door.say_briefly(elsewhere, "INCR a\r\nINCR b"), ":1 :1");
@@ -54,8 +49,7 @@ fn nobody_waits_while_a_large_reply_travels() {
 
 #[test]
 fn a_large_reply_keeps_its_place_in_a_pipeline() {
-    let mut door = three_groups();
-    let client = door.connect_to(1);
+    let (mut door, [client]) = three_groups().with_clients_at([1]);
     fill(&mut door, client, "c", 1, 1_500_000);
     let reply = door.call(client, "MSET a 1 b 1\r\nMGET {c}0 a b\r\nMSET a 2 b 2\r\nMGET a b");
     assert!(reply.ends_with("x $1 1 $1 1 +OK *2 $1 2 $1 2"));
@@ -64,8 +58,7 @@ fn a_large_reply_keeps_its_place_in_a_pipeline() {
 
 #[test]
 fn watches_and_pops_work_with_large_replies() {
-    let mut door = three_groups();
-    let [client, other] = [1, 2].map(|node| door.connect_to(node));
+    let (mut door, [client, other]) = three_groups().with_clients_at([1, 2]);
     let exec = multi(&format!("INCR a; {}", fill(&mut door, client, "b", 1, 1_500_000)));
     for (between, end) in [("GET c", "x"), ("INCR c", "*-1")] {
         door.call(client, "WATCH c");
@@ -81,8 +74,7 @@ fn watches_and_pops_work_with_large_replies() {
 
 #[test]
 fn many_values_share_their_reads() {
-    let mut door = three_groups();
-    let client = door.connect_to(1);
+    let (mut door, [client]) = three_groups().with_clients_at([1]);
     let reads = fill(&mut door, client, "abc", 100, 12_000);
     let began = door.now_ms();
     let reply = door.call(client, &multi(&format!("INCR a; {reads}")));
@@ -93,8 +85,7 @@ fn many_values_share_their_reads() {
 
 #[test]
 fn large_values_that_keep_changing_are_locked_together() {
-    let mut door = three_groups();
-    let client = door.connect_to(1);
+    let (mut door, [client]) = three_groups().with_clients_at([1]);
     let reads = fill(&mut door, client, "b", 20, 300_000);
     let writes = (0..60).map(|number| format!("APPEND {{b}}{} y", number / 3));
     let mut all: Vec<_> = writes.map(|it| Repeater::start(&mut door, 2, &it)).collect();
@@ -102,6 +93,6 @@ fn large_values_that_keep_changing_are_locked_together() {
     door.ask(client, &multi(&format!("INCR a; {reads}")));
     repeat(&mut door, &mut all, 150);
     assert!(door.heard(client).len() > 6_000_000);
-    let fetches = super::across_scripts::count_sent(&door, b"\0FETCH");
+    let fetches = door.count_sent(b"\0FETCH");
     assert!(fetches <= 4 * 21, "{fetches}");
 }

@@ -36,8 +36,7 @@ fn count(door: &mut Door, client: ConnectionId, command: &str) -> (String, usize
 
 /// A gateway that has its sessions.
 fn door_after(commands: &[&str]) -> (Door, ConnectionId) {
-    let mut door = Door::atomic(3);
-    let client = door.connect(1);
+    let (mut door, client) = Door::atomic(3).with_client();
     door.say(client, "DEL a b c\r\nDEL b a c");
     for command in commands {
         door.say(client, command);

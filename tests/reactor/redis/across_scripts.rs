@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 use sunstar::base::{ConnectionId, NodeId};
 use sunstar::kv::Limits;
 
-use super::rivals::{QUIET, Repeater, doors, interrupt, multi, owner, repeat, warm_client};
+use super::rivals::{
+    QUIET, Repeater, doors, doors_with_clients, interrupt, multi, owner, repeat, three_groups,
+    warm_client,
+};
 use crate::front_door::Door;
 
 /// A script takes another route if it finds keys that it has not declared.
@@ -22,25 +25,15 @@ pub(super) fn fill(door: &mut Door, client: ConnectionId, name: &str, key: &str,
     assert_eq!(door.call(client, &eval(&source, key)), "$-1");
 }
 
-pub(super) fn three_groups() -> Door {
-    doors(3).nth(1).expect("the second has them")
-}
-
-pub(super) fn count_sent(door: &Door, part: &[u8]) -> usize {
-    door.frames.windows(part.len()).filter(|it| *it == part).count()
-}
-
 /// The replies to a command of the third node and to one that comes after each number of its rounds.
 fn races(setup: &str, [first, second]: [&str; 2]) -> Vec<[String; 2]> {
-    let mut door = three_groups();
-    let other = door.connect_to(1);
+    let (mut door, [other]) = three_groups().with_clients_at([1]);
     let race = |step| {
         door.call(other, setup);
         door.pass(QUIET);
         let client = interrupt(&mut door, first, step);
         door.ask(other, second);
-        door.pass(QUIET);
-        door.stalled.clear();
+        door.unstall_after(QUIET);
         [door.await_replies(client, 1), door.await_replies(other, 1)]
     };
     (0..24).map(race).collect()
@@ -48,8 +41,7 @@ fn races(setup: &str, [first, second]: [&str; 2]) -> Vec<[String; 2]> {
 
 #[test]
 fn a_script_sees_only_true_replies() {
-    for mut door in doors(3) {
-        let client = door.connect_to(1);
+    for (mut door, [client]) in doors_with_clients(3, [1]) {
         door.call(client, "RPUSH b one two three");
         let source = "local turn, count = redis.call('incr', 'a'), redis.call('llen', 'b') \
             if count ~= 3 then error(count) end return redis.call('lindex', 'b', turn)";
@@ -132,22 +124,21 @@ fn a_script_gets_through_although_its_keys_change_all_the_time() {
 
 #[test]
 fn a_loop_over_a_large_value_takes_few_rounds() {
-    let mut door = three_groups();
-    let client = door.connect_to(1);
+    let (mut door, [client]) = three_groups().with_clients_at([1]);
     fill(&mut door, client, "RPUSH", "b", 20_000);
     door.frames.clear();
     assert_eq!(
         door.call(client, &eval("return redis.call('set', 'a', redis.call('lpop', 'b'))", "a b")),
         "+OK"
     );
-    assert_eq!(count_sent(&door, b"\0PART"), 0, "one command is not worth fetching it");
+    assert_eq!(door.count_sent(b"\0PART"), 0, "one command is not worth fetching it");
     let source = "local sum = 0 for i = 1, math.huge do local n = redis.call('lpop', 'b') \
         if not n then return sum end sum = sum + n redis.call('sadd', 'c', n) end";
     assert_eq!(
         door.call(client, &format!("{}\r\nSCARD c\r\nEXISTS b", eval(source, "b c"))),
         ":200009999 :19999 :0"
     );
-    assert!(count_sent(&door, b"\0ASK") < 100, "{}", count_sent(&door, b"\0ASK"));
+    assert!(door.count_sent(b"\0ASK") < 100, "{}", door.count_sent(b"\0ASK"));
 }
 
 #[test]
@@ -159,8 +150,7 @@ fn a_script_runs_again_if_a_leader_has_lost_its_copy() {
         let leader = door.cluster.leader(owner(&door, "b")).expect("it has one");
         let client = door.connect_to(leader.0 % 3 + 1);
         fill(&mut door, client, "SADD", "b", 20_000);
-        door.ask(client, &eval(source, "a b"));
-        door.pass(step);
+        door.ask_and_pass(client, &eval(source, "a b"), step);
         door.cluster.hand_over(leader);
         assert_eq!(door.await_replies(client, 1), "$-1");
         assert_eq!(
@@ -209,8 +199,7 @@ fn an_endless_script_ends_and_changes_nothing() {
 
 #[test]
 fn a_script_under_once_runs_once_whichever_gateways_get_it() {
-    let mut door = three_groups();
-    let other = door.connect_to(1);
+    let (mut door, [other]) = three_groups().with_clients_at([1]);
     let session = door.call(other, "SESSION OPEN");
     let (token, script) = (
         session.rsplit(' ').next().expect("a token"),
@@ -220,8 +209,7 @@ fn a_script_under_once_runs_once_whichever_gateways_get_it() {
         let once = format!("ONCE a {token} {} {script}", step + 1);
         let client = interrupt(&mut door, &once, step);
         door.ask(other, &once);
-        door.pass(QUIET);
-        door.stalled.clear();
+        door.unstall_after(QUIET);
         assert_eq!([door.await_replies(client, 1), door.await_replies(other, 1)], ["$-1", "$-1"]);
     }
     assert_eq!(door.call(other, "MGET b c"), "*2 $2 24 $2 24");
@@ -229,8 +217,7 @@ fn a_script_under_once_runs_once_whichever_gateways_get_it() {
 
 #[test]
 fn a_transaction_with_a_script_heeds_its_watched_keys() {
-    for mut door in doors(3) {
-        let (client, other) = (door.connect_to(1), door.connect_to(2));
+    for (mut door, [client, other]) in doors_with_clients(3, [1, 2]) {
         let work = multi(&format!("INCR a; {}", eval("return redis.call('incr', 'b')", "")));
         for (change, reply) in
             [("GET c", "*2 :1 :1"), ("SET c 1\r\nDEL c", "*-1"), ("INCR b", "*-1")]
@@ -244,8 +231,7 @@ fn a_transaction_with_a_script_heeds_its_watched_keys() {
 
 #[test]
 fn pipelined_scripts_keep_their_order_whichever_keys_they_use() {
-    let mut door = three_groups();
-    let (client, subscriber) = (door.connect_to(1), door.connect_to(2));
+    let (mut door, [client, subscriber]) = three_groups().with_clients_at([1, 2]);
     door.call(subscriber, "SUBSCRIBE news");
     let source = "local n = redis.call('incr', 'c') redis.call('set', KEYS[1], n) redis.call('publish', 'news', n) return n";
     let pipeline: Vec<_> = (0..300).map(|number| eval(source, &format!("row:{number}"))).collect();
@@ -284,8 +270,7 @@ fn a_scan_heeds_count_and_its_cursors_are_numbers() {
         local page = redis.call('scan', tostring(at), 'match', '*old*', 'count', 100) at = tonumber(page[1]) \
         longest = math.max(longest, #page[2]) \
         for _, key in ipairs(page[2]) do gone = gone + redis.call('del', key) end until at == 0 return {gone, longest}";
-    for mut door in doors(3) {
-        let client = door.connect_to(1);
+    for (mut door, [client]) in doors_with_clients(3, [1]) {
         let fill = "for _, name in ipairs{'{a}old', '{a}new', 'old'} do for i = 0, 2999, 500 do local all = {} \
             for n = i, i + 499 do all[#all + 1] = name .. n all[#all + 1] = n end redis.call('mset', unpack(all)) end end";
         door.call(client, &eval(fill, "a"));
@@ -294,14 +279,13 @@ fn a_scan_heeds_count_and_its_cursors_are_numbers() {
             &door.call(client, &format!("{}\r\nDBSIZE", eval(source, ""))),
         );
         assert!(matches!(replies[..], [6_000, 50..=100, 3_000]), "{replies:?}");
-        assert!(count_sent(&door, b"\0ASK") < 100, "{}", count_sent(&door, b"\0ASK"));
+        assert!(door.count_sent(b"\0ASK") < 100, "{}", door.count_sent(b"\0ASK"));
     }
 }
 
 #[test]
 fn a_scan_may_begin_outside_a_script_and_end_in_one() {
-    for mut door in doors(3) {
-        let client = door.connect_to(1);
+    for (mut door, [client]) in doors_with_clients(3, [1]) {
         door.call(client, &eval("for i = 1, 500 do redis.call('set', '{b}' .. i, 1) end", "b"));
         let page = door.call(client, "SCAN 0 COUNT 100");
         let (cursor, told) =
@@ -321,8 +305,7 @@ fn commands_on_the_whole_keyspace_see_what_their_script_has_written() {
         redis.call('del', 'a') redis.call('set', 'c', 1) redis.call('rpop', 'b') local seen = {all()} \
         redis.call('swapdb', 0, 1) redis.call('append', 'a', 'y') seen[2], seen[3] = all(), redis.call('get', 'a') \
         redis.call('flushdb') redis.call('select', 1) return {seen[1], seen[2], seen[3], all(), redis.call('llen', 'b')}";
-    for mut door in doors(3) {
-        let client = door.connect_to(1);
+    for (mut door, [client]) in doors_with_clients(3, [1]) {
         fill(&mut door, client, "RPUSH", "b", 5_000);
         door.call(client, "SET a 1\r\nSELECT 1\r\nSET a x\r\nSELECT 0");
         assert_eq!(door.call(client, &eval(source, "")), "*5 $4 bc20 $3 a10 $2 xy $4 bc20 :4999");
@@ -348,8 +331,7 @@ fn the_keys_that_a_script_has_read_are_tracked() {
         {
             assert!(door.call(client, &call).ends_with(":1"));
             door.call(writer, "SET c 1\r\nRPUSH f 1");
-            door.pass(200);
-            assert_eq!(door.heard(client), ">2 $10 invalidate *1 $1 f", "{call}");
+            assert_eq!(door.hear_after(client, 200), ">2 $10 invalidate *1 $1 f", "{call}");
         }
     }
 }
@@ -364,8 +346,7 @@ fn a_key_that_changes_while_its_script_is_in_flight_is_invalidated() {
             door.pass(step);
             door.stall(NodeId(3));
             door.ask(writer, &format!("SET b new{step}"));
-            door.pass(200);
-            door.stalled.clear();
+            door.unstall_after(200);
             door.pass(200);
             let heard = door.heard(client);
             assert!(
@@ -379,8 +360,7 @@ fn a_key_that_changes_while_its_script_is_in_flight_is_invalidated() {
 
 #[test]
 fn one_scan_with_a_large_count_finds_the_keys_of_all_groups() {
-    for mut door in doors(3) {
-        let client = door.connect_to(1);
+    for (mut door, [client]) in doors_with_clients(3, [1]) {
         door.call(client, "MSET a 1 b 2 c 3");
         let source = "local page = redis.call('scan', 0, 'count', 1000) return {page[1], #page[2]}";
         assert_eq!(door.call(client, &eval(source, "")), "*2 $1 0 :3");

@@ -1,12 +1,11 @@
 //! Pipelines share their rounds, and work on different keys of the same slots does not take turns.
 
 use super::across_pipelines::lines;
-use super::rivals::{Repeater, doors, entries, multi, repeat};
+use super::rivals::{Repeater, doors, doors_with_clients, entries, multi, repeat};
 
 /// A hundred commands may take what ten take one by one. `#` is the number of each.
 fn assert_shares_rounds(pattern: &str, reply: &str) {
-    for mut door in doors(1) {
-        let client = door.connect_to(1);
+    for (mut door, [client]) in doors_with_clients(1, [1]) {
         let mut cost = |commands: &str| {
             let before = entries(&door);
             let (ms, replies) = door.time(client, commands);

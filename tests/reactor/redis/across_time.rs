@@ -2,16 +2,17 @@
 
 use sunstar::base::NodeId;
 
-use super::rivals::{begin_move, cluster, doors, multi, owner, serves, warmed};
+use super::rivals::{
+    begin_move, cluster, doors, doors_with_clients, multi, owner, serves, warm_door, warmed,
+};
 use crate::front_door::Door;
 
 /// Five groups, and some nodes whose clocks are so many milliseconds ahead. Nodes 4 and 5 together set the date for `c`, but
 /// not for `f`.
 pub(super) fn skewed(nodes: &[u64], ms: u32) -> Door {
     let mut cluster = cluster(5, 5);
-    cluster.before_the_first_start();
     cluster.wall_ahead.extend(nodes.iter().map(|&node| (NodeId(node), (1_000 * ms).into())));
-    (1..=5).for_each(|node| cluster.start(NodeId(node)));
+    cluster.restart_blank();
     warmed(Door::on_every_node(cluster, 0))
 }
 
@@ -130,7 +131,7 @@ fn the_times_and_draws_in_a_reply_are_those_that_were_committed() {
 fn a_slot_that_moves_keeps_its_dates_unless_it_is_slow_and_then_they_are_later_by_the_transit() {
     const DATE: i64 = 4_102_444_800_000;
     for delay_max in [0, 50] {
-        let mut door = warmed(Door::on_every_node(cluster(3, 3), 0));
+        let mut door = warm_door(3, 3);
         let (client, [from, to]) = (door.connect_to(1), ["a", "b"].map(|key| owner(&door, key)));
         let keys = (0..).map(|it| format!("key{it}")).filter(|key| owner(&door, key) == from);
         let keys: Vec<_> = keys.take(12).collect();
@@ -159,8 +160,7 @@ fn equal_sets_in_different_groups_give_different_members() {
     const DEAL: &str = "local hands = {} for i, key in ipairs(KEYS) do \
         redis.call('del', key) for card = 1, 52 do redis.call('sadd', key, card) end \
         hands[i] = table.concat(redis.call('spop', key, 9), ',') end return hands[1] ~= hands[2]";
-    for mut door in doors(3) {
-        let client = door.connect_to(1);
+    for (mut door, [client]) in doors_with_clients(3, [1]) {
         assert_eq!(door.call(client, &format!("EVAL \"{DEAL}\" 2 f c")), ":1");
     }
 }

@@ -2,9 +2,9 @@
 
 use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
 
-use super::across_scripts::{count_sent, eval, fill, three_groups};
+use super::across_scripts::{eval, fill};
 use super::across_time::{integers, skewed};
-use super::rivals::{QUIET, doors, entries, interrupt};
+use super::rivals::{QUIET, doors, doors_with_clients, entries, interrupt, three_groups};
 use crate::front_door::Door;
 
 /// So many elements are several parts.
@@ -23,8 +23,7 @@ fn outline(door: &mut Door, client: ConnectionId, key: &str) -> String {
 
 #[test]
 fn a_large_value_of_any_type_arrives_as_it_was() {
-    let mut door = three_groups();
-    let client = door.connect_to(1);
+    let (mut door, [client]) = three_groups().with_clients_at([1]);
     for name in ["RPUSH", "SADD", "ZADD", "HSET", "SETRANGE", "XADD"] {
         match name {
             "SETRANGE" => {
@@ -44,7 +43,7 @@ fn a_large_value_of_any_type_arrives_as_it_was() {
         let before = outline(&mut door, client, "a");
         door.frames.clear();
         assert_eq!(door.call(client, "RENAME a b\r\nCOPY b c\r\nEXISTS a"), "+OK :1 :0");
-        assert!(count_sent(&door, b"\0PUT") >= 4, "{name} is staged in parts");
+        assert!(door.count_sent(b"\0PUT") >= 4, "{name} is staged in parts");
         for key in ["b", "c"] {
             assert_eq!(outline(&mut door, client, key), before, "{name}");
         }
@@ -60,8 +59,7 @@ fn a_script_goes_on_with_a_value_that_it_has_renamed() {
     let source = "redis.call('rpush', 'a', 'last') redis.call('rename', 'a', 'b') redis.call('lpop', 'b') \
         redis.call('rename', 'b', 'a') redis.call('sort', 'a', 'by', 'nosort', 'limit', 0, 50000, 'store', 'c') \
         return {redis.call('exists', 'a', 'b'), redis.call('lindex', 'a', -1), redis.call('lpop', 'c')}";
-    for mut door in doors(3) {
-        let client = door.connect_to(1);
+    for (mut door, [client]) in doors_with_clients(3, [1]) {
         fill(&mut door, client, "RPUSH", "a", MANY);
         assert_eq!(door.call(client, &eval(source, "a")), "*3 :1 $4 last $1 2");
         assert_eq!(door.call(client, "LLEN a\r\nLLEN b\r\nLLEN c"), ":60000 :0 :49999");
@@ -70,14 +68,12 @@ fn a_script_goes_on_with_a_value_that_it_has_renamed() {
 
 #[test]
 fn a_rename_takes_along_what_is_written_while_it_travels() {
-    let mut door = three_groups();
-    let other = door.connect_to(1);
+    let (mut door, [other]) = three_groups().with_clients_at([1]);
     for step in [6, 14, 22, 30] {
         fill(&mut door, other, "RPUSH", "a", MANY);
         let client = interrupt(&mut door, "RENAME a b", step);
         door.ask(other, "RPUSH a late");
-        door.pass(QUIET);
-        door.stalled.clear();
+        door.unstall_after(QUIET);
         assert_eq!(door.await_replies(client, 1), "+OK");
         let pushed = door.await_replies(other, 1);
         let lengths = door.call(other, "LLEN a\r\nLLEN b\r\nDEL a b");
@@ -89,8 +85,7 @@ fn a_rename_takes_along_what_is_written_while_it_travels() {
 fn a_gateway_that_dies_while_a_value_travels_leaves_one_copy() {
     let mut outcomes = Vec::new();
     for step in [12, 22, 32, 120] {
-        let mut door = three_groups();
-        let other = door.connect_to(1);
+        let (mut door, [other]) = three_groups().with_clients_at([1]);
         fill(&mut door, other, "SADD", "a", 2 * MANY);
         door.pass(QUIET);
         let before = state_bytes(&door);
@@ -107,8 +102,7 @@ fn a_gateway_that_dies_while_a_value_travels_leaves_one_copy() {
 
 #[test]
 fn fields_keep_their_lifetimes_in_a_group_whose_date_is_far_off() {
-    let mut door = skewed(&[4, 5], 120_000);
-    let client = door.connect_to(1);
+    let (mut door, [client]) = skewed(&[4, 5], 120_000).with_clients_at([1]);
     for (from, to) in [("f", "c"), ("c", "f")] {
         fill(&mut door, client, "HSET", from, MANY);
         door.call(
@@ -124,8 +118,7 @@ fn fields_keep_their_lifetimes_in_a_group_whose_date_is_far_off() {
 
 #[test]
 fn an_intersection_costs_by_its_smallest_source_and_writes_no_log() {
-    let mut door = three_groups();
-    let client = door.connect_to(1);
+    let (mut door, [client]) = three_groups().with_clients_at([1]);
     door.call(client, "SADD a 5 6 nobody");
     fill(&mut door, client, "SADD", "b", MANY);
     fill(&mut door, client, "ZADD", "c", MANY);
@@ -140,9 +133,9 @@ fn an_intersection_costs_by_its_smallest_source_and_writes_no_log() {
          SINTER a c => -WRONGTYPE Operation against a key holding the wrong kind of value
          SINTER d b => *0",
     );
-    assert_eq!((entries(&door), count_sent(&door, b"\0PART")), (before, 0));
+    assert_eq!((entries(&door), door.count_sent(b"\0PART")), (before, 0));
     assert_eq!(door.call(client, "ZRANGESTORE d c 0 1\r\nZRANGE d 0 -1"), ":2 *2 $1 1 $1 2");
-    assert_eq!(count_sent(&door, b"\0PART"), 1, "only the result travels");
+    assert_eq!(door.count_sent(b"\0PART"), 1, "only the result travels");
 }
 
 #[test]
@@ -167,8 +160,7 @@ fn events_are_those_of_the_command() {
 
 #[test]
 fn a_page_of_a_large_source_is_chosen_in_its_group() {
-    for mut door in doors(3) {
-        let client = door.connect_to(1);
+    for (mut door, [client]) in doors_with_clients(3, [1]) {
         fill(&mut door, client, "RPUSH", "a", MANY);
         fill(&mut door, client, "SADD", "c", MANY);
         door.call(client, "MSET name:2 two name:10 ten name:59999 last");
@@ -182,15 +174,14 @@ fn a_page_of_a_large_source_is_chosen_in_its_group() {
              SORT a LIMIT 70000 5 GET name:* STORE a => :0
              EXISTS a => :0",
         );
-        assert_eq!(count_sent(&door, b"\0PART"), 0);
+        assert_eq!(door.count_sent(b"\0PART"), 0);
     }
 }
 
 #[test]
 fn a_script_gives_a_stream_the_form_of_the_version_in_force() {
     for version in [ClusterVersion::FIFTH, ClusterVersion::NEWEST] {
-        let mut door = Door::atomic_of(3, version);
-        let client = door.connect_to(1);
+        let (mut door, [client]) = Door::atomic_of(3, version).with_clients_at([1]);
         let fill = "for i = 1, 50 do redis.call('xadd', KEYS[1], i, 'field', i) end";
         door.call(client, &eval(fill, "c"));
         door.call(client, &eval(&format!("{fill} redis.call('rename', 'a', 'b')"), "a b"));

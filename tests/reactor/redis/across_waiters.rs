@@ -4,7 +4,9 @@ use sunstar::base::{AlignedBuf, ConnectionId, NodeId};
 use sunstar::wire::frame::trusted_frames;
 
 use super::histories::recorder::Recorder;
-use super::rivals::{QUIET, STEPS, doors, entries, interrupt, multi, warm_client};
+use super::rivals::{
+    QUIET, STEPS, doors, doors_with_clients, entries, interrupt, multi, three_groups, warm_client,
+};
 use crate::front_door::Door;
 
 /// A wait for `b` and for a key of another group, a write that serves it, and its reply. All but the last take what
@@ -27,8 +29,7 @@ fn block(door: &mut Door, client: ConnectionId, wait: &str) {
 }
 
 fn soon(door: &mut Door, client: ConnectionId) -> String {
-    door.pass(QUIET);
-    door.heard(client)
+    door.hear_after(client, QUIET)
 }
 
 /// A wait that has ended takes nothing and delays nobody.
@@ -41,8 +42,7 @@ fn assert_withdrawn(door: &mut Door, client: ConnectionId, write: &str) {
 
 #[test]
 fn the_write_serves_a_waiter_before_the_next_command_runs() {
-    for mut door in doors(3) {
-        let (worker, writer) = (door.connect_to(1), door.connect_to(2));
+    for (mut door, [worker, writer]) in doors_with_clients(3, [1, 2]) {
         for (wait, write, reply) in WAITS {
             block(&mut door, worker, wait);
             door.call(writer, &format!("{write}\r\nDEL b"));
@@ -61,8 +61,7 @@ fn so_it_does_in_a_pipeline_across_groups() {
         multi("RPUSH b x; INCR c"),
         "SET c 1\r\nSET d 1\r\nRPUSH b x\r\nSET e 1\r\nDEL b\r\nSET f 1\r\nSET g 1".to_owned(),
     ];
-    for mut door in doors(3) {
-        let (worker, writer) = (door.connect_to(1), door.connect_to(2));
+    for (mut door, [worker, writer]) in doors_with_clients(3, [1, 2]) {
         for wait in ["BLPOP a b 0", "BLPOP b 0"] {
             for pipeline in &pipelines {
                 block(&mut door, worker, wait);
@@ -78,8 +77,7 @@ fn so_it_does_in_a_pipeline_across_groups() {
 #[test]
 fn so_it_does_before_a_read_in_a_shared_rehearsal() {
     let pipeline = [multi("RPUSH b x; RENAME a c"), multi("LLEN b; SET a 2")].join("\r\n");
-    for mut door in doors(3) {
-        let (worker, writer) = (door.connect_to(1), door.connect_to(2));
+    for (mut door, [worker, writer]) in doors_with_clients(3, [1, 2]) {
         for wait in ["BLPOP a b 0", "BLPOP b 0"] {
             door.call(writer, "DEL a");
             block(&mut door, worker, wait);
@@ -93,8 +91,7 @@ fn so_it_does_before_a_read_in_a_shared_rehearsal() {
 
 #[test]
 fn so_it_does_under_once() {
-    for mut door in doors(1) {
-        let (worker, writer) = (door.connect_to(1), door.connect_to(1));
+    for (mut door, [worker, writer]) in doors_with_clients(1, [1, 1]) {
         let session = door.call(worker, "SESSION OPEN");
         let token = session.rsplit(' ').next().expect("a token");
         for (sequence, (wait, write, reply)) in (1..).zip(WAITS) {
@@ -109,8 +106,7 @@ fn so_it_does_under_once() {
 
 #[test]
 fn an_element_has_moved_before_its_source_is_used_again() {
-    for mut door in doors(3) {
-        let (worker, writer) = (door.connect_to(1), door.connect_to(2));
+    for (mut door, [worker, writer]) in doors_with_clients(3, [1, 2]) {
         block(&mut door, worker, "BLMOVE a b LEFT LEFT 0");
         door.call(writer, "RPUSH a x");
         assert_eq!(door.call(writer, "LLEN a\r\nLLEN b"), ":0 :1");
@@ -119,8 +115,7 @@ fn an_element_has_moved_before_its_source_is_used_again() {
 
 #[test]
 fn a_moved_element_serves_the_waiter_of_its_destination() {
-    for mut door in doors(3) {
-        let [first, second, third, writer] = [1, 2, 3, 1].map(|node| door.connect_to(node));
+    for (mut door, [first, second, third, writer]) in doors_with_clients(3, [1, 2, 3, 1]) {
         block(&mut door, first, "BLMOVE a b LEFT LEFT 0");
         block(&mut door, second, "BLMOVE b c LEFT LEFT 0");
         block(&mut door, third, "BLPOP a c 0");
@@ -134,8 +129,7 @@ fn a_moved_element_serves_the_waiter_of_its_destination() {
 
 /// Jobs come one by one to `b`, and then one for each worker at once. A worker waits again after each job.
 fn assert_take_turns(waits: &[&str]) {
-    for mut door in doors(3) {
-        let writer = door.connect_to(1);
+    for (mut door, [writer]) in doors_with_clients(3, [1]) {
         let workers: Vec<_> =
             (0..).zip(waits).map(|(at, &wait)| (door.connect_to(1 + at % 3), wait)).collect();
         for &(worker, wait) in &workers {
@@ -179,11 +173,9 @@ fn one_entry_serves_all_readers_of_a_stream() {
 
 #[test]
 fn a_reader_with_an_id_finds_its_entry_whenever_that_comes() {
-    for mut door in doors(3) {
-        let (reader, writer) = (door.connect_to(1), door.connect_to(2));
+    for (mut door, [reader, writer]) in doors_with_clients(3, [1, 2]) {
         for step in 0..QUIET / 2 {
-            door.ask(reader, "XREAD BLOCK 0 STREAMS a b $ 0");
-            door.pass(step);
+            door.ask_and_pass(reader, "XREAD BLOCK 0 STREAMS a b $ 0", step);
             door.call(writer, "XADD b 1-1 f v");
             let reply = "*1 *2 $1 b *1 *2 $3 1-1 *2 $1 f $1 v";
             assert_eq!(soon(&mut door, reader), reply, "after {step} rounds");
@@ -194,8 +186,7 @@ fn a_reader_with_an_id_finds_its_entry_whenever_that_comes() {
 
 #[test]
 fn a_woken_waiter_takes_the_key_that_it_has_named_first() {
-    for mut door in doors(1) {
-        let (worker, writer) = (door.connect_to(1), door.connect_to(1));
+    for (mut door, [worker, writer]) in doors_with_clients(1, [1, 1]) {
         for (first, second) in [("a", "b"), ("b", "a"), ("c", "b")] {
             block(&mut door, worker, &format!("BLPOP {first} {second} 0"));
             door.call(writer, &multi("RPUSH a x; RPUSH b x; RPUSH c x"));
@@ -240,8 +231,7 @@ fn a_waiter_in_the_queue_of_a_lock_does_not_wait_for_its_own_reservation() {
             block(&mut door, across, "BLPOP a b 0");
             block(&mut door, within, "BLPOP b f 0");
             interrupt(&mut door, &multi("SET c 1; RPUSH b x; RPUSH f y"), step);
-            door.pass(1_100);
-            door.stalled.clear();
+            door.unstall_after(1_100);
             door.pass(3 * QUIET);
             let replies = [across, within].map(|it| door.heard(it));
             assert_eq!(replies, ["*2 $1 b $1 x", "*2 $1 f $1 y"], "stalled after {step} rounds");
@@ -252,11 +242,10 @@ fn a_waiter_in_the_queue_of_a_lock_does_not_wait_for_its_own_reservation() {
 /// The older worker is passed over while its gateway stalls, and its timeout ends while the key is reserved for the younger one.
 #[test]
 fn a_wait_does_not_time_out_beside_an_element_that_a_younger_one_will_leave() {
-    let mut door = doors(3).last().expect("three groups");
+    let mut door = three_groups();
     for (wait, write, reply) in &WAITS[..6] {
         let [older, younger, writer] = [1, 3, 2].map(|node| door.connect_to(node));
-        door.ask(older, &wait.replace('#', "3.5"));
-        door.pass(QUIET);
+        door.ask_and_pass(older, &wait.replace('#', "3.5"), QUIET);
         door.stall(NodeId(1));
         door.pass(3_300);
         block(&mut door, younger, wait);
@@ -267,8 +256,7 @@ fn a_wait_does_not_time_out_beside_an_element_that_a_younger_one_will_leave() {
         );
         door.pass(300);
         door.stalled.retain(|&(gateway, _)| gateway != NodeId(1));
-        door.pass(1_100);
-        door.stalled.clear();
+        door.unstall_after(1_100);
         let replies = [older, younger].map(|it| door.hear(it).replace('y', "x"));
         assert_eq!(replies, [*reply; 2], "{wait}");
     }
@@ -276,8 +264,7 @@ fn a_wait_does_not_time_out_beside_an_element_that_a_younger_one_will_leave() {
 
 #[test]
 fn opposed_moves_that_are_woken_together_both_end() {
-    for mut door in doors(3) {
-        let [one, other, writer] = [1, 2, 3].map(|node| door.connect_to(node));
+    for (mut door, [one, other, writer]) in doors_with_clients(3, [1, 2, 3]) {
         block(&mut door, one, "BLMOVE a b LEFT RIGHT 0");
         block(&mut door, other, "BLMOVE b a LEFT RIGHT 0");
         door.call(writer, &multi("RPUSH a x; RPUSH b y"));
@@ -288,8 +275,7 @@ fn opposed_moves_that_are_woken_together_both_end() {
 
 #[test]
 fn client_unblock_ends_a_wait() {
-    for mut door in doors(1) {
-        let (worker, other) = (door.connect_to(1), door.connect_to(1));
+    for (mut door, [worker, other]) in doors_with_clients(1, [1, 1]) {
         let unblock = door.call(worker, "CLIENT ID").replace(':', "CLIENT UNBLOCK ");
         for (wait, write, _) in WAITS {
             for (how, reply) in
@@ -306,8 +292,7 @@ fn client_unblock_ends_a_wait() {
 
 #[test]
 fn a_key_that_changes_its_type_ends_no_wait() {
-    for mut door in doors(1) {
-        let (worker, writer) = (door.connect_to(1), door.connect_to(1));
+    for (mut door, [worker, writer]) in doors_with_clients(1, [1, 1]) {
         for (wait, write, reply) in WAITS {
             block(&mut door, worker, wait);
             door.call(writer, "SET a text\r\nSADD b member");
@@ -320,11 +305,9 @@ fn a_key_that_changes_its_type_ends_no_wait() {
 
 #[test]
 fn a_wait_whose_key_has_got_another_type_times_out() {
-    for mut door in doors(3) {
-        let [worker, writer] = [1, 2].map(|node| door.connect_to(node));
+    for (mut door, [worker, writer]) in doors_with_clients(3, [1, 2]) {
         for (wait, ..) in &WAITS[..6] {
-            door.ask(worker, &wait.replace('#', "0.1"));
-            door.pass(QUIET);
+            door.ask_and_pass(worker, &wait.replace('#', "0.1"), QUIET);
             door.call(writer, "SET b text");
             assert_eq!(door.await_replies(worker, 1), "*-1", "{wait}");
             door.call(writer, "DEL b");
@@ -334,8 +317,7 @@ fn a_wait_whose_key_has_got_another_type_times_out() {
 
 #[test]
 fn a_move_to_another_type_fails_and_leaves_the_element_to_the_next_waiter() {
-    for mut door in doors(1) {
-        let [mover, next, writer] = [1; 3].map(|node| door.connect_to(node));
+    for (mut door, [mover, next, writer]) in doors_with_clients(1, [1; 3]) {
         block(&mut door, mover, "BLMOVE a b LEFT LEFT 0");
         block(&mut door, next, "BLPOP a 0");
         door.call(writer, "SET b text\r\nRPUSH a x");
@@ -346,8 +328,7 @@ fn a_move_to_another_type_fails_and_leaves_the_element_to_the_next_waiter() {
 
 #[test]
 fn a_wait_times_out_on_time() {
-    for mut door in doors(1) {
-        let worker = door.connect_to(1);
+    for (mut door, [worker]) in doors_with_clients(1, [1]) {
         for (wait, write, _) in WAITS {
             let since = door.now_ms();
             assert_eq!(door.call(worker, &wait.replace('#', "0.11").replace('%', "110")), "*-1");
@@ -398,16 +379,14 @@ fn idle_waiters_cost_each_group_no_more_than_they_cost_the_only_one() {
 
 #[test]
 fn the_element_of_a_worker_that_leaves_at_any_step_goes_to_the_next() {
-    for mut door in doors(3) {
-        let (next, writer) = (door.connect_to(1), door.connect_to(2));
+    for (mut door, [next, writer]) in doors_with_clients(3, [1, 2]) {
         for (wait, write, reply) in [WAITS[0], WAITS[2]] {
             for step in STEPS {
                 let worker = door.connect_to(3);
                 door.stuck.push(worker);
                 block(&mut door, worker, wait);
                 block(&mut door, next, wait);
-                door.ask(writer, write);
-                door.pass(step);
+                door.ask_and_pass(writer, write, step);
                 door.disconnect(worker);
                 assert_eq!(door.hear(next), reply, "{wait}, step {step}");
                 assert_eq!(door.say(writer, "EXISTS a b"), ":1 :0", "{wait}, step {step}");
@@ -419,7 +398,7 @@ fn the_element_of_a_worker_that_leaves_at_any_step_goes_to_the_next() {
 /// One group pops for a waiter until it has missed its gateway, so this holds only across groups.
 #[test]
 fn a_worker_whose_gateway_has_died_takes_no_element() {
-    let mut door = doors(3).last().expect("three groups");
+    let mut door = three_groups();
     let [next, writer, dead @ ..] = [1, 2, 3, 3, 3, 3].map(|node| door.connect_to(node));
     for worker in dead.into_iter().chain([next]) {
         block(&mut door, worker, "BLPOP a b 0");
@@ -435,8 +414,7 @@ fn a_move_whose_gateway_dies_at_any_step_leaves_its_element_in_one_list() {
         for step in STEPS {
             let (worker, writer) = (warm_client(&mut door, 3), door.connect_to(1));
             block(&mut door, worker, &format!("BLMOVE {{a}}{step} {{b}}{step} LEFT LEFT 0"));
-            door.ask(writer, &format!("RPUSH {{a}}{step} x"));
-            door.pass(step + 3);
+            door.ask_and_pass(writer, &format!("RPUSH {{a}}{step} x"), step + 3);
             door.kill_gateway(NodeId(3), step % 2 == 0);
             door.start_gateway(NodeId(3));
         }
@@ -453,8 +431,7 @@ fn a_move_whose_gateway_dies_at_any_step_leaves_its_element_in_one_list() {
 
 #[test]
 fn consumers_of_a_group_take_turns_and_learn_of_its_end() {
-    for mut door in doors(3) {
-        let [first, second, writer] = [1, 2, 3].map(|node| door.connect_to(node));
+    for (mut door, [first, second, writer]) in doors_with_clients(3, [1, 2, 3]) {
         door.call(writer, "XGROUP CREATE a g $ MKSTREAM\r\nXGROUP CREATE b g $ MKSTREAM");
         let wait = |name| format!("XREADGROUP GROUP g {name} COUNT 1 BLOCK 0 STREAMS a b > >");
         block(&mut door, first, &wait("block"));

@@ -1,27 +1,19 @@
 //! Collections and blocking commands, through a gateway.
 
-use sunstar::base::{ClusterVersion, ConnectionId, GroupId, NodeId, Slot};
+use sunstar::base::{ClusterVersion, ConnectionId, GroupId, Slot};
 
 use crate::front_door::Door;
 
-/// What a client hears within a tenth of a second, while others may go on waiting.
-fn tell(door: &mut Door, client: ConnectionId, commands: &str) -> String {
-    door.ask(client, commands);
-    door.hear(client)
-}
-
 /// A client that waits for the list `{t}q`, and one that does not.
 fn waiting() -> (Door, ConnectionId, ConnectionId) {
-    let mut door = Door::new(3, true);
-    let (waiter, other) = (door.connect(1), door.connect(2));
-    assert_eq!(tell(&mut door, waiter, "BLPOP {t}q 0"), "");
+    let (mut door, [waiter, other]) = Door::new(3, true).with_clients();
+    assert_eq!(door.say_briefly(waiter, "BLPOP {t}q 0"), "");
     (door, waiter, other)
 }
 
 #[test]
 fn replies_have_the_shapes_of_each_protocol_also_in_transactions() {
-    let mut door = Door::new(1, false);
-    let client = door.connect(1);
+    let (mut door, client) = Door::new(1, false).with_client();
     door.script(
         client,
         "ZADD {t}z 1.5 a => :1\nLMPOP 0 a LEFT => -ERR numkeys should be greater than 0",
@@ -36,10 +28,7 @@ fn replies_have_the_shapes_of_each_protocol_also_in_transactions() {
 
 #[test]
 fn hgetdel_returns_fields_and_removes_them() {
-    let mut door = Door::new(1, false);
-    let client = door.connect(1);
-    door.script(
-        client,
+    super::assert_script(
         "HSET h a 1 b 2 c 3 => :3
          HGETDEL h fields 3 a none a => *3 $1 1 $-1 $-1
          HGETDEL h FIELDS 1 => -ERR wrong number of arguments for 'hgetdel' command
@@ -58,8 +47,7 @@ fn hgetdel_returns_fields_and_removes_them() {
 
 #[test]
 fn hgetdel_returns_all_that_it_removes_although_no_frame_holds_it() {
-    let mut door = Door::new(1, false);
-    let client = door.connect(1);
+    let (mut door, client) = Door::new(1, false).with_client();
     let fill = "EVAL \"for i = 1, 3 do redis.call('hset', KEYS[1], i, ('x'):rep(9e5)) end\" 1 h";
     assert_eq!(door.say(client, fill), "$-1");
     assert_eq!(door.say(client, "HGETDEL h FIELDS 3 1 2 3").matches('x').count(), 2_700_000);
@@ -69,8 +57,7 @@ fn hgetdel_returns_all_that_it_removes_although_no_frame_holds_it() {
 /// Inside a transaction or script, the reply is the group's own: that of a node which has never heard of the command.
 #[test]
 fn a_command_of_a_later_cluster_version_is_unknown() {
-    let mut door = Door::of_version(1, false, ClusterVersion::THIRD);
-    let client = door.connect(1);
+    let (mut door, client) = Door::of_version(1, false, ClusterVersion::THIRD).with_client();
     door.script(
         client,
         "HSET h a 1 => :1
@@ -87,13 +74,12 @@ fn a_command_of_a_later_cluster_version_is_unknown() {
 fn a_waiter_outlasts_every_timeout_but_its_own_and_is_woken_at_once() {
     let (mut door, waiter, other) = waiting();
     door.ask(waiter, "PING");
-    door.ask(other, "BLPOP {t}q 6.25");
-    door.pass(6_240);
+    door.ask_and_pass(other, "BLPOP {t}q 6.25", 6_240);
     assert_eq!([door.heard(other), door.hear(other)], ["", "*-1"]);
     for _ in 0..3 {
-        assert_eq!(tell(&mut door, other, "RPUSH {t}q x\r\nLLEN {t}q"), ":1 :0");
+        assert_eq!(door.say_briefly(other, "RPUSH {t}q x\r\nLLEN {t}q"), ":1 :0");
         assert_eq!(door.heard(waiter), "*2 $4 {t}q $1 x +PONG");
-        assert_eq!(tell(&mut door, waiter, "BLPOP {t}q 0\r\nPING"), "");
+        assert_eq!(door.say_briefly(waiter, "BLPOP {t}q 0\r\nPING"), "");
     }
 }
 
@@ -101,9 +87,9 @@ fn a_waiter_outlasts_every_timeout_but_its_own_and_is_woken_at_once() {
 fn nothing_is_popped_once_a_wait_has_ended() {
     type End = fn(&mut Door, ConnectionId);
     let ends: [(End, &str); 6] = [
-        (|door, other| assert_eq!(tell(door, other, "CLIENT UNBLOCK 1"), ":1"), "*-1"),
-        (|door, other| _ = tell(door, other, "CLIENT UNBLOCK 1 ERROR"), "-UNBLOCKED"),
-        (|door, other| _ = tell(door, other, "CLIENT KILL ID 1"), ""),
+        (|door, other| assert_eq!(door.say_briefly(other, "CLIENT UNBLOCK 1"), ":1"), "*-1"),
+        (|door, other| _ = door.say_briefly(other, "CLIENT UNBLOCK 1 ERROR"), "-UNBLOCKED"),
+        (|door, other| _ = door.say_briefly(other, "CLIENT KILL ID 1"), ""),
         (|door, _| door.gateway.closed(ConnectionId(1)), ""),
         (|door, _| door.restart(true), ""),
         (
@@ -131,8 +117,7 @@ fn a_new_leader_serves_only_waiters_that_it_has_heard_from() {
         if !is_alive {
             door.restart(false);
         }
-        let leader = door.cluster.leader(door.cluster.map().group_of(Slot::of_key(b"t")));
-        door.crash(leader.filter(|&node| node != NodeId(1)).expect("another node leads"));
+        door.crash_leader_of(Slot::of_key(b"t"));
         let pusher = door.connect(3);
         assert_eq!(door.say(pusher, "RPUSH {t}q x"), ":1");
         let expected = if is_alive { ["*2 $4 {t}q $1 x", ":0"] } else { ["", ":1"] };
@@ -143,20 +128,19 @@ fn a_new_leader_serves_only_waiters_that_it_has_heard_from() {
 #[test]
 fn a_line_moves_with_its_slot() {
     let (mut door, first, second) = waiting();
-    assert_eq!(tell(&mut door, second, "BLPOP {t}q 0"), "");
+    assert_eq!(door.say_briefly(second, "BLPOP {t}q 0"), "");
     let slot = Slot::of_key(b"t");
     assert_ne!(door.cluster.map().group_of(slot), GroupId(1));
     door.cluster.move_slot(slot, GroupId(1));
     door.pass(2_500);
     let pusher = door.connect(3);
-    assert_eq!(tell(&mut door, pusher, "RPUSH {t}q x y"), ":2");
+    assert_eq!(door.say_briefly(pusher, "RPUSH {t}q x y"), ":2");
     assert_eq!([door.heard(first), door.heard(second)], ["*2 $4 {t}q $1 x", "*2 $4 {t}q $1 y"]);
 }
 
 #[test]
 fn a_change_of_an_element_invalidates_copies_and_watches() {
-    let mut door = Door::new(1, false);
-    let (client, writer) = (door.connect(1), door.connect(2));
+    let (mut door, [client, writer]) = Door::new(1, false).with_clients();
     door.say(client, "HELLO 3\r\nHSET h a 1\r\nCLIENT TRACKING ON");
     door.hear(client);
     door.script(client, "WATCH h => +OK\nHGETALL h => %1 $1 a $1 1");

@@ -1,6 +1,6 @@
 //! Consumer groups, through a gateway.
 
-use sunstar::base::{ClusterVersion, GroupId, NodeId, Slot};
+use sunstar::base::{ClusterVersion, GroupId, Slot};
 
 use super::rivals::owner;
 use crate::front_door::Door;
@@ -19,11 +19,9 @@ fn neither_a_failover_nor_a_move_forgets_a_delivery() {
     door.say(client, &format!("{CREATE}\r\nXADD {{t}}s 1 f v\r\nXADD {{t}}s 2 f v"));
     assert_eq!([door.say(client, READ), door.say(client, READ)], [delivery(1), delivery(2)]);
     assert_eq!(door.say(client, "XACK {t}s g 1"), ":1");
-    let leader = door.cluster.leader(door.cluster.map().group_of(slot));
-    door.crash(leader.filter(|&node| node != NodeId(1)).expect("another node leads"));
+    door.crash_leader_of(slot);
     assert_eq!(door.say(client, "XREADGROUP GROUP g c STREAMS {t}s 0"), delivery(2));
-    door.ask(client, READ);
-    assert_eq!(door.hear(client), "");
+    assert_eq!(door.say_briefly(client, READ), "");
     door.cluster.move_slot(slot, GroupId(1));
     door.pass(2_500);
     assert_eq!(owner(&door, "t"), GroupId(1));
@@ -34,8 +32,7 @@ fn neither_a_failover_nor_a_move_forgets_a_delivery() {
 
 #[test]
 fn a_waiter_hears_at_once_that_its_stream_or_group_is_gone() {
-    let mut door = Door::new(1, true);
-    let (waiter, other) = (door.connect(1), door.connect(2));
+    let (mut door, [waiter, other]) = Door::new(1, true).with_clients();
     for (command, error) in [
         ("DEL {t}s", "-NOGROUP"),
         ("PEXPIRE {t}s 5", "-NOGROUP"),
@@ -45,8 +42,7 @@ fn a_waiter_hears_at_once_that_its_stream_or_group_is_gone() {
         ("SET {t}s text", "-WRONGTYPE"),
     ] {
         door.say(other, CREATE);
-        door.ask(waiter, READ);
-        assert_eq!(door.hear(waiter), "");
+        assert_eq!(door.say_briefly(waiter, READ), "");
         door.ask(other, command);
         assert!(door.hear(waiter).starts_with(error), "{command}");
     }
@@ -54,9 +50,8 @@ fn a_waiter_hears_at_once_that_its_stream_or_group_is_gone() {
 
 #[test]
 fn subcommands_run_in_transactions_scripts_and_once() {
-    let mut door = Door::new(1, false);
-    let client = door.connect(1);
-    let session = door.say(client, "SESSION OPEN").rsplit(' ').next().unwrap().to_owned();
+    let (mut door, client) = Door::new(1, false).with_client();
+    let session = door.open_session(client);
     let twice = |door: &mut Door, sequence: u8, command: &str| {
         [(); 2].map(|()| door.say(client, &format!("ONCE {{t}} {session} {sequence} {command}")))
     };
@@ -79,8 +74,7 @@ fn subcommands_run_in_transactions_scripts_and_once() {
 /// `a`, `b` and `c` lie in three groups.
 #[test]
 fn streams_of_several_groups_deliver_together_or_not_at_all() {
-    let mut door = Door::atomic(1);
-    let client = door.connect(1);
+    let (mut door, client) = Door::atomic(1).with_client();
     for key in ["a", "b"] {
         door.say(
             client,
@@ -100,8 +94,7 @@ fn streams_of_several_groups_deliver_together_or_not_at_all() {
 
 #[test]
 fn each_stream_gives_as_many_entries_as_were_asked_for() {
-    let mut door = Door::new(1, false);
-    let client = door.connect(1);
+    let (mut door, client) = Door::new(1, false).with_client();
     let fill = "EVAL \"for i = 1, 4 do redis.call('xadd', KEYS[1], i, 'f', ('x'):rep(3e5)) end\" 1 {t}long";
     door.say(client, &format!("{fill}\r\nXADD {{t}}s 1 f v\r\nXADD {{t}}s 2 f v"));
     let reply = door.say(client, "XREAD COUNT 3 STREAMS {t}long {t}s 0 +");

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
 
-use super::rivals::{cluster, doors, owner, warmed};
+use super::rivals::{cluster, doors, doors_with_clients, owner, warm_door, warmed};
 use crate::front_door::Door;
 
 /// Some 450 keys with values of [`VALUE`] bytes.
@@ -13,6 +13,13 @@ const VALUE: usize = 1_000;
 
 pub(super) fn limited(door: &mut Door, policy: &str) -> ConnectionId {
     configure(door, MAXMEMORY, policy)
+}
+
+/// Starts a cluster with `MAXMEMORY` and an eviction policy, and connects a client.
+pub(super) fn limited_door(nodes: u64, groups: u32, policy: &str) -> (Door, ConnectionId) {
+    let mut door = warm_door(nodes, groups);
+    let client = limited(&mut door, policy);
+    (door, client)
 }
 
 pub(super) fn configure(door: &mut Door, maxmemory: u64, policy: &str) -> ConnectionId {
@@ -83,7 +90,7 @@ fn every_policy_takes_thrice_the_limit_and_tells_of_each_key_that_goes() {
     let policies = kinds.flat_map(|it| ["lru", "lfu", "random"].map(|by| format!("{it}-{by}")));
     for (policy, groups) in policies.chain(["volatile-ttl".into()]).zip([1, 3].into_iter().cycle())
     {
-        let mut door = warmed(Door::on_every_node(cluster(3, groups), 0));
+        let mut door = warm_door(3, groups);
         let (client, listener) = (limited(&mut door, &policy), door.connect_to(2));
         assert_eq!(door.call(client, "CONFIG SET notify-keyspace-events Ee"), "+OK");
         door.call(listener, "SUBSCRIBE __keyevent@0__:evicted");
@@ -92,8 +99,7 @@ fn every_policy_takes_thrice_the_limit_and_tells_of_each_key_that_goes() {
         assert_full(&mut door, MAXMEMORY);
 
         let gone = 1_450 - number(&mut door, client, "DBSIZE");
-        let counted = |&node| door.cluster.brief_status(node).evicted_keys;
-        assert_eq!(door.cluster.ids().iter().map(counted).sum::<u64>(), gone, "{policy}");
+        assert_eq!(door.evicted_keys(), gone, "{policy}");
         assert_eq!(door.heard(listener).matches("message").count() as u64, gone, "{policy}");
         let lasting = left(&mut door, client, "lasting", 0..50);
         assert_eq!(lasting == 50, policy.starts_with("volatile"), "{policy} left {lasting}");
@@ -103,14 +109,12 @@ fn every_policy_takes_thrice_the_limit_and_tells_of_each_key_that_goes() {
 #[test]
 fn keys_that_are_read_stay_also_under_a_new_leader() {
     for policy in ["allkeys-lru", "allkeys-lfu"] {
-        let mut door = warmed(Door::on_every_node(cluster(3, 3), 0));
-        let client = limited(&mut door, policy);
+        let (mut door, client) = limited_door(3, 3, policy);
         fill(&mut door, client, "hot", 0..50, "");
         for round in 0..30 {
             if round == 15 {
                 door.crash(NodeId(2));
-                door.pass(3_000);
-                door.update_view();
+                door.update_view_after(3_000);
             }
             // Uses within one tick of 16 ms are equally recent.
             door.pass(20);
@@ -127,8 +131,7 @@ fn keys_that_are_read_stay_also_under_a_new_leader() {
 
 #[test]
 fn keys_that_expire_soonest_go_first() {
-    let mut door = warmed(Door::on_every_node(cluster(3, 1), 0));
-    let client = limited(&mut door, "volatile-ttl");
+    let (mut door, client) = limited_door(3, 1, "volatile-ttl");
     fill(&mut door, client, "late", 0..100, "EX 9000");
     fill(&mut door, client, "soon", 0..1_000, "EX 1000");
     assert!(left(&mut door, client, "late", 0..100) >= 97);
@@ -137,7 +140,7 @@ fn keys_that_expire_soonest_go_first() {
 #[test]
 fn the_coldest_keys_of_a_node_go_whichever_group_and_leader_has_them() {
     for policy in ["allkeys-lru", "allkeys-lfu", "volatile-ttl"] {
-        let mut door = warmed(Door::on_every_node(cluster(3, 3), 0));
+        let mut door = warm_door(3, 3);
         let leaders = ["a", "b", "c"].map(|key| door.cluster.leader(owner(&door, key)));
         assert!(leaders[0] != leaders[1] && leaders[0] != leaders[2], "{leaders:?}");
         let client = limited(&mut door, policy);
@@ -159,8 +162,7 @@ fn the_coldest_keys_of_a_node_go_whichever_group_and_leader_has_them() {
 fn lasting_keys_keep_to_the_limit_while_expiring_ones_are_written() {
     let policies = ["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"];
     for (policy, groups) in policies.into_iter().zip([1, 3, 3, 1]) {
-        let mut door = warmed(Door::on_every_node(cluster(3, groups), 0));
-        let client = limited(&mut door, policy);
+        let (mut door, client) = limited_door(3, groups, policy);
         let set = |it| format!("SET visits 1 EX 60\r\nSET key{it} {}", "v".repeat(VALUE));
         assert!(each(&mut door, client, 0..800, set) >= 300, "{policy}");
         door.pass(100);
@@ -188,8 +190,7 @@ fn a_cluster_of_version_5_keeps_to_the_limit() {
 
 #[test]
 fn the_last_key_with_a_lifetime_goes_before_a_write_is_refused() {
-    let mut door = warmed(Door::on_every_node(cluster(3, 1), 0));
-    let client = limited(&mut door, "volatile-lru");
+    let (mut door, client) = limited_door(3, 1, "volatile-lru");
     let library = r##"FUNCTION LOAD "#!lua name=l\nredis.register_function('f', function() end)""##;
     assert_eq!(door.call(client, library), "$1 l");
     fill(&mut door, client, "cached", 0..1, "EX 1000");
@@ -216,8 +217,7 @@ fn with_nothing_to_evict_writes_are_refused_until_there_is_room() {
 
 #[test]
 fn a_lower_limit_evicts_without_a_write() {
-    for mut door in doors(3) {
-        let client = door.connect_to(1);
+    for (mut door, [client]) in doors_with_clients(3, [1]) {
         fill(&mut door, client, "key", 0..1_500, "");
         limited(&mut door, "allkeys-lru");
         assert_full(&mut door, MAXMEMORY);
@@ -229,10 +229,8 @@ fn without_maxmemory_the_nodes_memory_is_the_limit_and_a_large_value_makes_room(
     const MEMORY: u64 = 4 << 20;
     for groups in [1, 3] {
         let mut cluster = cluster(3, groups);
-        cluster.memory_max = MEMORY;
-        cluster.restart_all();
-        let mut door = warmed(Door::on_every_node(cluster, 0));
-        let client = door.connect_to(1);
+        cluster.restart_with_memory(MEMORY);
+        let (mut door, [client]) = warmed(Door::on_every_node(cluster, 0)).with_clients_at([1]);
         assert_eq!(door.call(client, "CONFIG SET maxmemory-policy allkeys-random"), "+OK");
         assert_eq!(each(&mut door, client, 0..600, |it| format!("SETRANGE key{it} 20000 x")), 0);
         assert_full(&mut door, MEMORY);
@@ -256,7 +254,7 @@ fn a_watched_key_that_is_evicted_has_changed() {
 
 #[test]
 fn transactions_across_groups_are_whole_while_keys_are_evicted() {
-    let mut door = warmed(Door::on_every_node(cluster(3, 3), 0));
+    let mut door = warm_door(3, 3);
     assert_ne!(owner(&door, "a"), owner(&door, "b"));
     let (client, other) = (limited(&mut door, "allkeys-random"), door.connect_to(2));
     for round in 0..60 {
@@ -273,8 +271,7 @@ fn transactions_across_groups_are_whole_while_keys_are_evicted() {
 
 #[test]
 fn object_tells_of_the_use_that_the_policy_goes_by() {
-    let mut door = warmed(Door::on_every_node(cluster(3, 1), 0));
-    let client = limited(&mut door, "allkeys-lru");
+    let (mut door, client) = limited_door(3, 1, "allkeys-lru");
     door.call(client, "SET a 1\r\nSET b 1\r\nSET c 1");
     door.pass(2_100);
     door.call(

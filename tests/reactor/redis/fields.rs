@@ -1,6 +1,6 @@
 //! Fields that expire, through a gateway.
 
-use sunstar::base::{GroupId, NodeId, Slot};
+use sunstar::base::{GroupId, Slot};
 
 use super::across_time::{integers, skewed};
 use super::rivals::{multi, owner};
@@ -14,8 +14,7 @@ fn a_deadline_outlasts_a_failover_and_a_move() {
         client,
         "HSETEX {t}h EX 9 FIELDS 2 a 1 b 2 => :1\nHPERSIST {t}h FIELDS 1 b => *1 :1",
     );
-    let leader = door.cluster.leader(door.cluster.map().group_of(slot));
-    door.crash(leader.filter(|&node| node != NodeId(1)).expect("another node leads"));
+    door.crash_leader_of(slot);
     door.cluster.move_slot(slot, GroupId(1));
     door.pass(2_500);
     assert_eq!(owner(&door, "t"), GroupId(1));
@@ -27,8 +26,7 @@ fn a_deadline_outlasts_a_failover_and_a_move() {
 
 #[test]
 fn fields_that_change_groups_keep_the_time_that_they_have_left() {
-    let mut door = skewed(&[4, 5], 120_000);
-    let client = door.connect_to(1);
+    let (mut door, [client]) = skewed(&[4, 5], 120_000).with_clients_at([1]);
     door.call(client, "HSETEX f PX 9000 FIELDS 1 a 1\r\nHSET f b 2");
     for (from, to) in [("f", "c"), ("c", "f")] {
         assert_eq!(door.call(client, &format!("RENAME {from} {to}")), "+OK");

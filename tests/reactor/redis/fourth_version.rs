@@ -8,8 +8,7 @@ const REFUSAL: &str = "-ERR before cluster version 5";
 
 /// A client that has run `body` for each `i` below 501, in the slot of `b`.
 fn filled(body: &str) -> (Door, ConnectionId) {
-    let mut door = Door::atomic_of(3, ClusterVersion::FOURTH);
-    let client = door.connect(1);
+    let (mut door, client) = Door::atomic_of(3, ClusterVersion::FOURTH).with_client();
     for number in 0..501 {
         let script = format!("EVAL \"local i, t = ARGV[1], {{}} {body}\" 1 b {number}");
         assert_eq!(door.say(client, &script), "$-1");
@@ -19,8 +18,7 @@ fn filled(body: &str) -> (Door, ConnectionId) {
 
 #[test]
 fn small_work_is_atomic() {
-    let mut door = Door::atomic_of(3, ClusterVersion::FOURTH);
-    let client = door.connect(1);
+    let (mut door, client) = Door::atomic_of(3, ClusterVersion::FOURTH).with_client();
     door.say(client, "SELECT 2\r\nRPUSH b x y z");
     let heard = door.say(
         client,

@@ -54,8 +54,7 @@ fn nothing_is_popped_for_a_client_that_has_left_another_core() {
 
 /// How many reads of an empty group a command takes as long as, in a cluster of `groups`.
 fn round_trips(groups: u32, command: &str) -> u64 {
-    let mut door = Door::atomic_of(groups, ClusterVersion::NEWEST);
-    let client = door.connect(1);
+    let (mut door, client) = Door::atomic_of(groups, ClusterVersion::NEWEST).with_client();
     door.say(client, "GET k");
     door.time(client, command).0.div_ceil(door.time(client, "GET k").0)
 }
@@ -70,8 +69,7 @@ fn commands_on_all_keys_read_many_groups_at_once() {
 
 #[test]
 fn a_stale_map_makes_no_key_count_twice_or_not_at_all() {
-    let mut door = Door::atomic_of(8, ClusterVersion::NEWEST);
-    let client = door.connect(1);
+    let (mut door, client) = Door::atomic_of(8, ClusterVersion::NEWEST).with_client();
     let words: Vec<_> = (0..400).map(|it| it.to_string()).collect();
     door.say(client, &format!("MSET {}", words.join(" ")));
     // One run grows over the start of the next, and another is cut in three.

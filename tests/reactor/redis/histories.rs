@@ -23,7 +23,7 @@ use self::recorder::Recorder;
 use self::search::Served;
 use self::workload::Workload;
 use super::rivals::{begin_move, owner, warmed};
-use crate::cluster::Cluster;
+use crate::cluster::{self, Cluster};
 use crate::front_door::Door;
 
 const HISTORIES_PER_SEED: usize = 8;
@@ -97,9 +97,7 @@ fn a_gateway_that_splits_its_work_is_found_out() {
 }
 
 fn seeds() -> Range<u64> {
-    let Ok(text) = std::env::var("SUNSTAR_HISTORIES") else { return 0..5 };
-    let (first, end) = text.split_once("..").expect("SUNSTAR_HISTORIES=FIRST..END");
-    first.parse().expect("a number")..end.parse().expect("a number")
+    cluster::seeds("SUNSTAR_HISTORIES", 0..5)
 }
 
 fn door(groups: u32, seed: u64) -> Door {

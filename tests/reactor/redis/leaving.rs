@@ -1,14 +1,12 @@
 //! Clients that leave while they wait or before they are answered, and waits that meet an outage.
 
 use sunstar::base::{ClusterVersion, ConnectionId, GroupId, NodeId, Slot};
-use sunstar::reactor::PlacementOperation;
 
 use crate::front_door::Door;
 
 /// Clients 1 and 2 of three nodes. Another node than the gateway's leads the group of `{t}`.
 fn door_of(version: ClusterVersion) -> (Door, ConnectionId, ConnectionId) {
-    let mut door = Door::of_version(3, true, version);
-    let (worker, other) = (door.connect(1), door.connect(2));
+    let (mut door, [worker, other]) = Door::of_version(3, true, version).with_clients();
     assert_eq!(door.say(other, "DEL {t}q"), ":0");
     (door, worker, other)
 }
@@ -24,12 +22,10 @@ fn end(door: &mut Door, client: ConnectionId) {
 /// The worker's command waits, and the push that serves it is on its way when the worker leaves.
 fn race(door: &mut Door, command: &str, push: &str, leave: fn(&mut Door, ConnectionId)) {
     let (worker, pusher) = (door.connect(8), door.connect(9));
-    door.ask(worker, command);
-    door.pass(20);
+    door.ask_and_pass(worker, command, 20);
     door.ask(pusher, push);
     leave(door, worker);
-    door.settle();
-    assert_eq!(door.heard(worker), "", "{command}");
+    assert_eq!(door.hear_all(worker), "", "{command}");
     door.gateway.closed(pusher);
 }
 
@@ -78,11 +74,9 @@ fn replies_that_were_never_written_go_back_last_first() {
             let worker = door.connect(1);
             door.stuck.push(worker);
             door.say(other, push);
-            door.ask(worker, &format!("SELECT 2\r\n{command}\r\n{command}"));
-            door.pass(40);
+            door.ask_and_pass(worker, &format!("SELECT 2\r\n{command}\r\n{command}"), 40);
             let (read, whole) = check.split_once(" => ").expect("a command and its reply");
-            door.ask(other, read);
-            door.pass(20);
+            door.ask_and_pass(other, read, 20);
             assert_ne!(door.heard(other), whole, "{command}");
             door.gateway.closed(worker);
             door.settle();
@@ -96,8 +90,7 @@ fn elements_of_several_clients_keep_their_order_and_their_lifetime() {
     for (pop, order) in [("BLPOP", [3, 4, 5, 6]), ("BRPOP", [4, 6, 3, 5])] {
         let (mut door, _, other) = door();
         for worker in (3..=6).map(|number| door.connect(number)).collect::<Vec<_>>() {
-            door.ask(worker, &format!("{pop} {{t}}q 0"));
-            door.pass(20);
+            door.ask_and_pass(worker, &format!("{pop} {{t}}q 0"), 20);
         }
         door.ask(other, "MULTI\r\nRPUSH {t}q a b c d\r\nEXPIRE {t}q 100\r\nEXEC");
         for worker in order {
@@ -120,9 +113,8 @@ fn a_move_is_undone_and_a_pop_under_once_is_not() {
     }
     race(&mut door, "XREAD BLOCK 0 STREAMS {t}s $", "XADD {t}s * f v", end);
     door.script(other, "XLEN {t}s => :1");
-    let session = door.say(other, "SESSION OPEN");
-    let once =
-        format!("ONCE {{t}}q {} 1 BLPOP {{t}}q 0", session.split(' ').nth(1).expect("a token"));
+    let session = door.open_session(other);
+    let once = format!("ONCE {{t}}q {session} 1 BLPOP {{t}}q 0");
     race(&mut door, &once, LIST.0, end);
     door.script(worker, &format!("LLEN {{t}}q => :2\n{once} => *2 $4 {{t}}q $1 a"));
 }
@@ -131,8 +123,7 @@ fn a_move_is_undone_and_a_pop_under_once_is_not() {
 fn the_next_waiter_gets_what_goes_back() {
     let (mut door, first, second) = door();
     for worker in [first, second] {
-        door.ask(worker, "BLPOP {t}q 0\r\nSET {t}behind 1");
-        door.pass(20);
+        door.ask_and_pass(worker, "BLPOP {t}q 0\r\nSET {t}behind 1", 20);
     }
     let pusher = door.connect(3);
     door.ask(pusher, "RPUSH {t}q x");
@@ -145,15 +136,8 @@ fn the_next_waiter_gets_what_goes_back() {
 #[test]
 fn an_element_goes_back_once_whatever_happens_meanwhile() {
     let troubles: [fn(&mut Door); 3] = [
-        |door| {
-            let leader = door.cluster.leader(door.cluster.map().group_of(Slot::of_key(b"t")));
-            door.crash(leader.filter(|&node| node != NodeId(1)).expect("another node leads"));
-        },
-        |door| {
-            let slot = Slot::of_key(b"t").number();
-            let operation = PlacementOperation::Move { slots: vec![(slot, slot)], to: GroupId(1) };
-            door.cluster.governed(NodeId(1), &operation);
-        },
+        |door| door.crash_leader_of(Slot::of_key(b"t")),
+        |door| door.cluster.move_slot(Slot::of_key(b"t"), GroupId(1)),
         |door| {
             cut(door, true);
             door.pass(6_000);
@@ -164,8 +148,7 @@ fn an_element_goes_back_once_whatever_happens_meanwhile() {
         for trouble in troubles {
             let (mut door, worker, other) = door_of(version);
             door.stuck.push(worker);
-            door.ask(worker, "BLPOP {t}q 0");
-            door.pass(20);
+            door.ask_and_pass(worker, "BLPOP {t}q 0", 20);
             door.script(other, "RPUSH {t}q a b c => :3");
             door.gateway.closed(worker);
             door.pass(1);
@@ -182,8 +165,7 @@ fn a_pop_on_several_groups_loses_nothing_either() {
     let group = |key: &[u8]| door.cluster.map().group_of(Slot::of_key(key));
     assert_ne!(group(b"b"), group(b"t"));
     door.stuck.push(worker);
-    door.ask(worker, "BLPOP b {t}q 0");
-    door.pass(20);
+    door.ask_and_pass(worker, "BLPOP b {t}q 0", 20);
     door.script(other, "RPUSH {t}q a b c => :3");
     door.script(other, "LLEN {t}q => :2");
     door.gateway.closed(worker);
@@ -198,8 +180,7 @@ fn waits_outlast_an_outage() {
     let (mut door, _, pusher) = door();
     let commands = ["BLPOP {t}q 0", "BLPOP {t}q 0", "BLPOP b {t}q 0", "BLPOP {t}none 2"];
     let workers = [3, 4, 5, 6].map(|number| door.connect(number));
-    door.ask(workers[0], commands[0]);
-    door.pass(1_100);
+    door.ask_and_pass(workers[0], commands[0], 1_100);
     cut(&mut door, true);
     // It is in the leader's log, in one frame with a pop that will take one of its elements.
     door.ask(pusher, "RPUSH {t}q x x x");
@@ -222,8 +203,7 @@ fn a_wait_far_beyond_its_timeout_ends_with_its_connection_and_loses_nothing() {
     let (mut door, worker, other) = door();
     door.say(other, LIST.0);
     cut(&mut door, true);
-    door.ask(worker, "BLPOP {t}q 1");
-    door.pass(33_000);
+    door.ask_and_pass(worker, "BLPOP {t}q 1", 33_000);
     assert_eq!((door.heard(worker), &door.closed), (String::new(), &vec![worker]));
     cut(&mut door, false);
     door.settle();
@@ -240,8 +220,7 @@ fn all_that_was_sent_before_the_end_of_input_is_answered() {
     );
     door.gateway.received(client, b"*2\r\n$3\r\nDEL\r\n$4\r\n{t}", door.cluster.now);
     end(&mut door, client);
-    door.settle();
-    let heard = door.heard(client);
+    let heard = door.hear_all(client);
     let tail = ":300 *2 $4 {t}q $1 x +OK +QUEUED *1 :299 *3 $9 subscribe $1 c :1";
     assert!(heard.ends_with(tail), "{heard}");
     // A command that would have to wait is the end.

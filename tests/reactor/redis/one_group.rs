@@ -50,8 +50,7 @@ fn held() -> (Door, ConnectionId, ConnectionId) {
 }
 
 fn released(door: &mut Door, client: ConnectionId) -> String {
-    door.lost = None;
-    door.settle();
+    door.settle_without_loss();
     door.heard(client)
 }
 
@@ -60,15 +59,13 @@ fn writes_that_have_waited_for_a_hold_run_in_their_order() {
     for (version, command) in
         [(ClusterVersion::FOURTH, "FLUSHDB"), (ClusterVersion::NEWEST, "SWAPDB 8 9")]
     {
-        let mut door = Door::atomic_of(1, version);
-        let (client, other) = (door.connect(1), door.connect(2));
+        let (mut door, [client, other]) = Door::atomic_of(1, version).with_clients();
         door.say(other, "SELECT 9");
         let pair = |number| format!("MSET x{number} old y {number}\r\nINCR y");
         let pairs: Vec<_> = (0..10).map(pair).collect();
         let replies: Vec<_> = (1..=10).map(|number| format!("+OK :{number}")).collect();
         for lead in 0..12 {
-            door.ask(other, command);
-            door.pass(lead);
+            door.ask_and_pass(other, command, lead);
             assert_eq!(
                 door.say(client, &pairs.join("\r\n")),
                 replies.join(" "),
@@ -87,8 +84,7 @@ fn a_write_of_a_free_slot_waits_behind_one_that_has_met_a_hold() {
         "EVAL \"return redis.call('mset', 'h', 1, 'x', 1)\" 1 h",
     ] {
         let (mut door, client, _) = held();
-        door.ask(client, &format!("{first}\r\nINCR h"));
-        door.pass(100);
+        door.ask_and_pass(client, &format!("{first}\r\nINCR h"), 100);
         let heard = released(&mut door, client);
         assert!(heard.ends_with("+OK :2"), "{first}: {heard}");
     }
@@ -205,7 +201,7 @@ fn a_chain_that_stops_at_every_command_is_not_sent_whole_each_time() {
     let (mut door, client) = deserted();
     let replies = door.say(client, &lines(0..64, |n| format!("MSET a {n} b {n}")));
     assert_eq!(replies, ["+OK"; 64].join(" "));
-    let sent = door.frames.windows(5).filter(|it| it == b"LOCAL").count();
+    let sent = door.count_sent(b"LOCAL");
     assert!(sent < 64 * 11, "{sent}");
     assert_eq!(door.say(client, "MGET a b"), "*2 $2 63 $2 63");
 }

@@ -4,7 +4,7 @@
 
 use sunstar::base::{ConnectionId, NodeId, Slot};
 
-use super::rivals::{cluster, multi, warmed};
+use super::rivals::{multi, warm_door};
 use crate::front_door::Door;
 
 const LOST: [NodeId; 2] = [NodeId(4), NodeId(5)];
@@ -87,7 +87,7 @@ impl Bystanders {
 
 /// The surviving groups have leaders again, and no gateway has been told of the loss.
 fn after_the_loss() -> Door {
-    let mut door = warmed(Door::on_every_node(cluster(5, 5), 0));
+    let mut door = warm_door(5, 5);
     for node in LOST {
         door.crash(node);
     }
@@ -125,10 +125,8 @@ fn the_whole_keyspace_is_not_locked_for_a_group_that_nobody_misses_yet() {
 
 #[test]
 fn a_group_that_has_failed_a_call_counts_as_down_whatever_the_view_says() {
-    let mut door = after_the_loss();
-    let client = door.connect_to(1);
-    door.ask(client, "GET c");
-    door.pass(usize::try_from(OUTAGE_MS).unwrap());
+    let (mut door, [client]) = after_the_loss().with_clients_at([1]);
+    door.ask_and_pass(client, "GET c", usize::try_from(OUTAGE_MS).unwrap());
     assert!(door.heard(client).starts_with("-CLUSTERDOWN"));
     assert_nobody_else_waits(&mut door, keyed_work());
 }
@@ -137,35 +135,30 @@ fn a_group_that_has_failed_a_call_counts_as_down_whatever_the_view_says() {
 fn locks_go_as_soon_as_the_outage_is_noticed_and_the_work_goes_on_when_it_ends() {
     let mut door = after_the_loss();
     let (client, mut bystanders) = (door.connect_to(1), Bystanders::new(&mut door));
-    door.ask(client, "MSET {b}1 1 f 1000 c 1");
-    door.pass(100);
+    door.ask_and_pass(client, "MSET {b}1 1 f 1000 c 1", 100);
     door.update_view();
     door.pass(20);
     bystanders.assert_served(&mut door);
     assert_eq!(door.heard(client), "");
-    for node in LOST {
-        door.cluster.start(node);
-    }
+    door.cluster.start_each(LOST);
     assert_eq!(door.await_replies(client, 1), "+OK");
     assert_eq!(door.call(client, "MGET {b}1 f c"), "*3 $1 1 $4 1000 $1 1");
 }
 
 #[test]
 fn a_new_script_does_not_wait_for_the_group_of_slot_0() {
-    let mut door = warmed(Door::on_every_node(cluster(5, 5), 0));
+    let mut door = warm_door(5, 5);
     let map = door.cluster.map().clone();
     let first = &map.group(map.group_of(Slot::default())).unwrap().members;
     first.iter().filter(|&&node| node != NodeId(1)).for_each(|&node| door.crash(node));
-    door.pass(300);
-    door.update_view();
+    door.update_view_after(300);
     let client = door.connect_to(1);
     assert_eq!(door.say_briefly(client, "EVAL \"return 7\" 0"), ":7");
 }
 
 #[test]
 fn commands_that_wait_for_a_silent_leader_go_to_the_successor_that_the_view_names() {
-    let mut door = Door::new(3, true);
-    let (writer, reader) = (door.connect(1), door.connect(2));
+    let (mut door, [writer, reader]) = Door::new(3, true).with_clients();
     assert_eq!(door.say(writer, "INCR {t}n"), ":1");
     door.update_view();
     let group = door.cluster.map().group_of(Slot::of_key(b"t"));
@@ -174,8 +167,7 @@ fn commands_that_wait_for_a_silent_leader_go_to_the_successor_that_the_view_name
     door.ask(writer, "INCR {t}n");
     door.ask(reader, "EXISTS {t}n");
     door.cluster.crash(silent);
-    door.pass(1_000);
-    assert_eq!(door.heard(writer), "");
+    assert_eq!(door.hear_after(writer, 1_000), "");
     door.update_view();
     assert_eq!([door.hear(writer), door.heard(reader)], [":2", ":1"]);
 }

@@ -2,8 +2,8 @@
 
 use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
 
-use super::eviction::{MAXMEMORY, fill, left, limited};
-use super::rivals::{cluster, doors, warmed};
+use super::eviction::{MAXMEMORY, fill, left, limited, limited_door};
+use super::rivals::doors;
 use crate::front_door::Door;
 
 /// Pauses the writes of every node's clients. Returns a client of each.
@@ -46,8 +46,7 @@ fn a_due_key_is_hidden_but_neither_removed_nor_announced() {
 
 #[test]
 fn version_5_keeps_its_rule_that_every_entry_removes_due_keys() {
-    let mut door = Door::of_version(1, true, ClusterVersion::FIFTH);
-    let client = door.connect(1);
+    let (mut door, client) = Door::of_version(1, true, ClusterVersion::FIFTH).with_client();
     door.call(client, "SET a 1 PX 200\r\nCLIENT PAUSE 60000 WRITE");
     door.pass(400);
     assert_eq!(door.call(client, "GET a"), "$-1");
@@ -70,8 +69,7 @@ fn a_lower_limit_evicts_only_after_the_pause() {
 
 #[test]
 fn a_paused_leader_still_makes_room_for_the_clients_of_other_nodes() {
-    let mut door = warmed(Door::on_every_node(cluster(3, 1), 0));
-    let client = limited(&mut door, "allkeys-lru");
+    let (mut door, client) = limited_door(3, 1, "allkeys-lru");
     fill(&mut door, client, "old", 0..400, "");
     let NodeId(leader) = door.cluster.leader(door.cluster.map().groups[0].id).unwrap();
     let (pauser, writer) = (door.connect_to(leader), door.connect_to(leader % 3 + 1));

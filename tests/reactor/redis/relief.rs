@@ -13,13 +13,11 @@ const AT_ONCE_MS: u64 = 100;
 /// A cluster with as many groups as nodes. `auto`: it may spread its slots by itself.
 fn gathered(nodes: u32, auto: bool, memory: u64) -> Door {
     let mut cluster = cluster(nodes.into(), nodes);
-    cluster.before_the_first_start();
     cluster.memory_max = memory;
-    (1..=nodes).for_each(|node| cluster.start(NodeId(node.into())));
+    cluster.restart_blank();
     let mut door = Door::on_every_node(cluster, 0);
     door.cluster.governed(NodeId(1), &PlacementOperation::Gather { auto });
-    door.pass(1_000);
-    door.update_view();
+    door.update_view_after(1_000);
     warmed(door)
 }
 
@@ -65,8 +63,7 @@ fn a_write_beyond_maxmemory_waits_once_for_slots_to_move() {
 fn a_write_that_waits_runs_once_there_is_room_and_holds_up_no_delete() {
     let (mut door, client) = at_maxmemory(4, true);
     let waits = |&number: &usize| {
-        door.ask(client, &write(number));
-        door.pass(200);
+        door.ask_and_pass(client, &write(number), 200);
         door.take_replies(client, 1).inspect(|reply| assert_eq!(reply, ":20000")).is_none()
     };
     let number = (0..100).find(waits).expect("the nodes fill up");
@@ -81,26 +78,19 @@ fn a_cache_waits_once_for_its_spares_before_it_evicts() {
         let mut door = gathered(nodes, true, 64 << 20);
         let client = limited(&mut door, "allkeys-lru");
         door.pass(100);
-        let evicted = |door: &Door| -> u64 {
-            door.cluster
-                .ids()
-                .into_iter()
-                .map(|id| door.cluster.brief_status(id).evicted_keys)
-                .sum()
-        };
+
         let has_waited = |&number: &usize| {
-            door.ask(client, &write(number));
-            door.pass(50);
+            door.ask_and_pass(client, &write(number), 50);
             let waits = door.take_replies(client, 1).is_none();
             if waits {
                 door.pass(3_000);
-                assert_eq!(evicted(&door), 0);
+                assert_eq!(door.evicted_keys(), 0);
                 assert_eq!(door.await_replies(client, 1), ":20000");
             }
             waits
         };
         assert_eq!((0..100).filter(has_waited).count(), waits, "{nodes} nodes");
-        assert!(evicted(&door) > 0);
+        assert!(door.evicted_keys() > 0);
     }
 }
 

@@ -23,7 +23,24 @@ pub(super) fn cluster(nodes: u64, groups: u32) -> Cluster {
 
 /// A cluster of one group, and then one of three. There `a`, `b` and `c` lie in three, and `f` in that of `b`.
 pub(super) fn doors(nodes: u64) -> impl Iterator<Item = Door> {
-    [1, 3].into_iter().map(move |groups| warmed(Door::on_every_node(cluster(nodes, groups), 0)))
+    [1, 3].into_iter().map(move |groups| warm_door(nodes, groups))
+}
+
+/// Returns each cluster of `doors`, with a new client on each node of `at`.
+pub(super) fn doors_with_clients<const N: usize>(
+    nodes: u64,
+    at: [u64; N],
+) -> impl Iterator<Item = (Door, [ConnectionId; N])> {
+    doors(nodes).map(move |door| door.with_clients_at(at))
+}
+
+/// Starts a cluster with a gateway on every node, whose connections and sessions are open.
+pub(super) fn warm_door(nodes: u64, groups: u32) -> Door {
+    warmed(Door::on_every_node(cluster(nodes, groups), 0))
+}
+
+pub(super) fn three_groups() -> Door {
+    warm_door(3, 3)
 }
 
 pub(super) fn warmed(mut door: Door) -> Door {
@@ -47,8 +64,7 @@ pub(super) fn multi(commands: &str) -> String {
 /// A client of the third node sends commands, and its gateway stalls after so many rounds.
 pub(super) fn interrupt(door: &mut Door, commands: &str, step: usize) -> ConnectionId {
     let client = door.connect_to(3);
-    door.ask(client, commands);
-    door.pass(step);
+    door.ask_and_pass(client, commands, step);
     door.stall(NodeId(3));
     door.pass(5);
     client
@@ -67,8 +83,7 @@ pub(super) fn begin_move(door: &mut Door, key: &str, to: GroupId) {
 }
 
 pub(super) fn serves(door: &Door, group: GroupId, key: &str) -> bool {
-    let served = door.cluster.reactor(NodeId(1)).served_slots(group);
-    served.is_some_and(|it| it.contains(Slot::of_key(key.as_bytes())))
+    door.cluster.serves(group, Slot::of_key(key.as_bytes()))
 }
 
 /// Entries in the logs of all groups.
@@ -90,8 +105,7 @@ impl Repeater {
     /// Takes a round, so that repeaters are out of step.
     pub(super) fn start(door: &mut Door, node: u64, commands: &str) -> Self {
         let (client, sent_ms) = (door.connect_to(node), door.now_ms());
-        door.ask(client, commands);
-        door.pass(1);
+        door.ask_and_pass(client, commands, 1);
         Self { client, commands: commands.to_owned(), sent_ms, answered: 0, wait_ms_max: 0 }
     }
 

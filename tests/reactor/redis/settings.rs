@@ -2,14 +2,9 @@
 
 use sunstar::base::settings::ClusterSettings;
 use sunstar::base::{ClusterVersion, NodeId};
-use sunstar::reactor::Input;
 
-use super::rivals::{cluster, warmed};
+use super::rivals::three_groups;
 use crate::front_door::Door;
-
-fn door() -> Door {
-    warmed(Door::on_every_node(cluster(3, 3), 0))
-}
 
 /// A setting's value on each node.
 fn values(door: &mut Door, name: &str) -> [String; 3] {
@@ -33,8 +28,7 @@ fn restart_all(door: &mut Door) {
 
 #[test]
 fn a_setting_holds_on_every_node_once_it_is_answered_and_after_a_restart() {
-    let mut door = door();
-    let client = door.connect_to(2);
+    let (mut door, [client]) = three_groups().with_clients_at([2]);
     let command =
         "CONFIG SET maxmemory 10mb MAXMEMORY-POLICY Allkeys-LFU notify-keyspace-events E$";
     assert_eq!(door.call(client, command), "+OK");
@@ -51,7 +45,7 @@ fn a_setting_holds_on_every_node_once_it_is_answered_and_after_a_restart() {
 
 #[test]
 fn settings_that_are_changed_at_once_on_several_nodes_all_hold() {
-    let mut door = door();
+    let mut door = three_groups();
     let names = ["maxmemory-samples", "lfu-log-factor", "lfu-decay-time"];
     let clients = [1, 2, 3].map(|node| door.connect_to(node));
     for (client, name) in clients.into_iter().zip(names) {
@@ -66,8 +60,7 @@ fn overtake(door: &mut Door, missed: &str, late: &str) {
     let (prompt, lagging) = (door.connect_to(1), door.connect_to(3));
     door.set_lagging(NodeId(3), true);
     assert!(!door.call(prompt, missed).contains('-'), "{missed}");
-    door.ask(lagging, late);
-    door.pass(100);
+    door.ask_and_pass(lagging, late, 100);
     door.set_lagging(NodeId(3), false);
     assert_eq!(door.await_replies(lagging, 1), "+OK");
     door.pass(100);
@@ -75,7 +68,7 @@ fn overtake(door: &mut Door, missed: &str, late: &str) {
 
 #[test]
 fn a_node_that_lags_stores_the_value_that_it_takes_for_the_present_one() {
-    let mut door = door();
+    let mut door = three_groups();
     for (name, missed, late) in [
         ("maxmemory-policy", "allkeys-lru", "noeviction"),
         ("maxmemory", "1gb", "1073741824"),
@@ -90,15 +83,14 @@ fn a_node_that_lags_stores_the_value_that_it_takes_for_the_present_one() {
 
 #[test]
 fn a_node_that_lags_removes_a_password_that_it_has_not_heard_of() {
-    let mut door = door();
+    let mut door = three_groups();
     overtake(&mut door, "CONFIG SET requirepass secret", "CONFIG SET requirepass '' hz 7");
     assert_eq!(values(&mut door, "hz"), ["7"; 3]);
 }
 
 #[test]
 fn a_node_that_lags_rewrites_what_it_was_given_and_nothing_else() {
-    let mut door = door();
-    let client = door.connect_to(3);
+    let (mut door, [client]) = three_groups().with_clients_at([3]);
     let rewrite =
         |value| format!("CONFIG SET timeout {value} maxclients {value}\r\nCONFIG REWRITE");
     assert_eq!(door.call(client, &rewrite(700)), "+OK +OK");
@@ -110,7 +102,7 @@ fn a_node_that_lags_rewrites_what_it_was_given_and_nothing_else() {
 
 #[test]
 fn a_stored_value_that_is_out_of_range_gives_way_to_the_default_until_it_is_corrected() {
-    let mut door = door();
+    let mut door = three_groups();
     door.store_unchecked("maxmemory-samples", "4294967295");
     assert_eq!(values(&mut door, "maxmemory-samples"), ["5"; 3]);
     let client = door.connect_to(1);
@@ -124,12 +116,9 @@ fn a_stored_value_that_is_out_of_range_gives_way_to_the_default_until_it_is_corr
 
 #[test]
 fn keyspace_events_that_were_set_before_an_upgrade_are_stored_after_it() {
-    let mut door = Door::of_version(3, true, ClusterVersion::FOURTH);
-    let client = door.connect(1);
+    let (mut door, client) = Door::of_version(3, true, ClusterVersion::FOURTH).with_client();
     assert_eq!(door.say(client, "CONFIG SET notify-keyspace-events Ex"), "+OK");
-    for node in door.cluster.ids() {
-        door.cluster.step(node, Input::HoldVersion { newest: ClusterVersion::NEWEST });
-    }
+    door.cluster.hold_version(ClusterVersion::NEWEST);
     door.pass(2_000);
     door.gateway.see_version(door.cluster.reactor(NodeId(1)).cluster_version());
     door.pass(200);
@@ -142,8 +131,7 @@ fn keyspace_events_that_were_set_before_an_upgrade_are_stored_after_it() {
 
 #[test]
 fn a_bad_value_changes_nothing() {
-    let mut door = door();
-    let client = door.connect_to(1);
+    let (mut door, [client]) = three_groups().with_clients_at([1]);
     for (bad, cause) in [
         ("maxmemory lots", "argument must be a memory value"),
         ("maxmemory-policy lru", "must be one of the following: volatile-lru, "),
@@ -162,8 +150,7 @@ fn a_bad_value_changes_nothing() {
 
 #[test]
 fn rewriting_makes_a_nodes_own_settings_the_clusters() {
-    let mut door = door();
-    let client = door.connect_to(2);
+    let (mut door, [client]) = three_groups().with_clients_at([2]);
     assert_eq!(door.call(client, "CONFIG SET slowlog-max-len 7"), "+OK");
     assert_eq!(values(&mut door, "slowlog-max-len"), ["128", "7", "128"]);
     assert_eq!(door.call(client, "CONFIG REWRITE"), "+OK");
@@ -176,8 +163,7 @@ fn rewriting_makes_a_nodes_own_settings_the_clusters() {
 
 #[test]
 fn during_an_upgrade_only_keyspace_events_are_set_and_nothing_is_stored() {
-    let mut door = Door::of_version(3, true, ClusterVersion::FOURTH);
-    let client = door.connect(1);
+    let (mut door, client) = Door::of_version(3, true, ClusterVersion::FOURTH).with_client();
     let refused = door.say(client, "CONFIG SET maxmemory-policy allkeys-lru");
     assert!(refused.contains("needs cluster version 5"), "{refused}");
     door.script(

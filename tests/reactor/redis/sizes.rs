@@ -25,12 +25,6 @@ fn text(seed: usize, length: usize) -> String {
     text
 }
 
-fn start() -> (Door, ConnectionId) {
-    let mut door = Door::new(1, true);
-    let client = door.connect(1);
-    (door, client)
-}
-
 impl Door {
     /// Sends commands, and checks the replies and that nothing of either is held afterwards.
     #[track_caller]
@@ -44,7 +38,7 @@ impl Door {
 
 #[test]
 fn a_long_value_keeps_its_place_in_a_pipeline() {
-    let (mut door, client) = start();
+    let (mut door, client) = Door::new(1, true).with_client();
     for length in [2_000_000, 5 * MIB] {
         let value = text(1, length);
         let (set, get) = (array(["SET", "k", &value, "EX", "100"]), "GET k\r\n");
@@ -59,7 +53,7 @@ fn a_long_value_keeps_its_place_in_a_pipeline() {
 
 #[test]
 fn long_values_pass_through_transactions_scripts_and_once() {
-    let (mut door, client) = start();
+    let (mut door, client) = Door::new(1, true).with_client();
     let (one, two) = (text(1, 5 * MIB), text(2, 2 * MIB));
     let sets = array(["SET", "{t}a", &one]) + &array(["SET", "{t}b", &two]);
     let replies =
@@ -67,9 +61,8 @@ fn long_values_pass_through_transactions_scripts_and_once() {
     door.check(client, &["MULTI\r\n", &sets, "PING\r\nGETDEL {t}a\r\nEXEC\r\n"], &replies);
     let script = array(["EVAL", "return #ARGV[1]", "1", "{t}a", &one]);
     door.check(client, &[&script], &[&format!(":{}\r\n", one.len())]);
-    let session = door.say(client, "SESSION OPEN");
-    let session = session.rsplit([' ', ':', '+']).next().expect("a token");
-    let append = array(["ONCE", "{t}b", session, "1", "APPEND", "{t}b", &two]);
+    let session = door.open_session(client);
+    let append = array(["ONCE", "{t}b", &session, "1", "APPEND", "{t}b", &two]);
     let length = format!(":{}\r\n", 2 * two.len());
     door.check(client, &[&append, &append], &[&length, &length]);
 }
@@ -77,7 +70,7 @@ fn long_values_pass_through_transactions_scripts_and_once() {
 #[test]
 fn many_keys_are_written_listed_read_and_removed_in_one_slot_or_in_all() {
     for tag in ["{t}", ""] {
-        let (mut door, client) = start();
+        let (mut door, client) = Door::new(1, true).with_client();
         let keys: Vec<String> = (0..1_100).map(|at| format!("{tag}{at:04000}")).collect();
         let values: Vec<String> = (0..keys.len()).map(|at| text(at, 4_000)).collect();
         let with_keys = |name| array([name].into_iter().chain(keys.iter().map(String::as_str)));
@@ -103,7 +96,7 @@ fn many_keys_are_written_listed_read_and_removed_in_one_slot_or_in_all() {
 
 #[test]
 fn any_of_many_watched_keys_fails_the_transaction() {
-    let (mut door, client) = start();
+    let (mut door, client) = Door::new(1, true).with_client();
     let keys: Vec<String> = (0..5_000).map(|at| format!("{{t}}{at:0800}")).collect();
     let watch = array(["WATCH"].into_iter().chain(keys.iter().map(String::as_str)));
     let transaction = "MULTI\r\nINCR {t}n\r\nEXEC\r\n";
@@ -118,7 +111,7 @@ fn any_of_many_watched_keys_fails_the_transaction() {
 
 #[test]
 fn a_long_element_is_delivered_or_goes_back() {
-    let (mut door, client) = start();
+    let (mut door, client) = Door::new(1, true).with_client();
     let element = text(1, 5 * MIB);
     door.check(client, &[&array(["RPUSH", "q", &element, "next"])], &[":2\r\n"]);
     let leaving = door.connect(2);
@@ -131,7 +124,7 @@ fn a_long_element_is_delivered_or_goes_back() {
 
 #[test]
 fn keys_are_empty_or_long() {
-    let (mut door, client) = start();
+    let (mut door, client) = Door::new(1, true).with_client();
     for key in [String::new(), "k".repeat(LONG_KEY_MAX)] {
         let commands = [
             array(["SET", &key, "1"]),
@@ -151,8 +144,7 @@ fn keys_are_empty_or_long() {
 /// A gateway may hear of a version before a group has taken it up.
 #[test]
 fn groups_of_an_earlier_version_refuse_the_new_sizes() {
-    let mut door = Door::of_version(1, true, ClusterVersion::THIRD);
-    let client = door.connect(1);
+    let (mut door, client) = Door::of_version(1, true, ClusterVersion::THIRD).with_client();
     for length in [2 * MIB, 4 * MIB] {
         let refusal = "-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n:0\r\n";
         door.check(client, &[&array(["SET", "k", &text(1, length)]), "DBSIZE\r\n"], &[refusal]);
@@ -165,9 +157,8 @@ fn groups_of_an_earlier_version_refuse_the_new_sizes() {
 fn a_lowered_limit_holds_for_every_way_to_extend_a_string() {
     const TOO_LONG: &str = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
     const BAD_OFFSET: &str = "ERR bit offset is not an integer or out of range";
-    let (mut door, client) = start();
-    let session = door.say(client, "SESSION OPEN");
-    let session = session.rsplit([' ', ':', '+']).next().expect("a token");
+    let (mut door, client) = Door::new(1, true).with_client();
+    let session = door.open_session(client);
     for (said, heard) in [
         ("CONFIG SET proto-max-bulk-len 2mb", "+OK"),
         ("SETRANGE k 2097151 ab", TOO_LONG),
@@ -194,28 +185,25 @@ fn a_lowered_limit_holds_for_every_way_to_extend_a_string() {
 #[test]
 fn long_replies_wait_for_room_and_are_refused_only_if_none_comes() {
     const BUDGET: usize = 512 * MIB;
-    let (mut door, client) = start();
+    let (mut door, client) = Door::new(1, true).with_client();
     let value = text(1, 5 * MIB);
     door.check(client, &[&array(["SET", "k", &value])], &["+OK\r\n"]);
     door.gateway.share_budget(BUDGET - 4 * MIB);
-    door.ask(client, "GET k");
-    assert_eq!(door.hear(client), "");
+    assert_eq!(door.say_briefly(client, "GET k"), "");
     door.gateway.share_budget(BUDGET - 6 * MIB);
     assert!(door.exchange(client, b"") == bulk(&value).as_bytes());
     door.check(client, &[&"GET k\r\n".repeat(6)], &[&bulk(&value).repeat(6)]);
     door.gateway.share_budget(BUDGET - 4 * MIB);
-    door.ask(client, "GET k");
-    door.pass(5_500);
+    door.ask_and_pass(client, "GET k", 5_500);
     let heard = door.heard(client);
     assert!(heard.starts_with("-OOM long commands and replies"), "{heard:.100}");
-    door.ask(client, "GETDEL k");
-    door.pass(5_500);
+    door.ask_and_pass(client, "GETDEL k", 5_500);
     assert!(door.exchange(client, b"") == bulk(&value).as_bytes(), "a write's reply is owed");
 }
 
 #[test]
 fn a_command_waits_for_two_of_the_longest_keys() {
-    let (mut door, waiter) = start();
+    let (mut door, waiter) = Door::new(1, true).with_client();
     let [from, to] = ["f", "t"].map(|it| format!("{{k}}{}", it.repeat(LONG_KEY_MAX - 3)));
     door.ask_with(waiter, &["BLMOVE", &from, &to, "LEFT", "LEFT", "0"]);
     assert_eq!(door.hear(waiter), "");

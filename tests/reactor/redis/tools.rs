@@ -2,7 +2,7 @@
 
 use sunstar::base::{ConnectionId, NodeId};
 
-use super::rivals::{cluster, doors, warmed};
+use super::rivals::{doors, doors_with_clients, warm_door};
 use crate::front_door::Door;
 
 fn info(door: &mut Door, client: ConnectionId, field: &str) -> String {
@@ -13,12 +13,11 @@ fn info(door: &mut Door, client: ConnectionId, field: &str) -> String {
 
 #[test]
 fn every_node_names_the_leader_as_master_and_tells_when_it_is_lost() {
-    let mut door = warmed(Door::on_every_node(cluster(3, 1), 0));
+    let mut door = warm_door(3, 1);
     let group = door.cluster.map().groups[0].id;
     // The first node's gateway cannot end.
     door.cluster.hand_over(NodeId(1));
-    door.pass(500);
-    door.update_view();
+    door.update_view_after(500);
     let named = |door: &mut Door, node, name| {
         let client = door.connect_to(node);
         door.call(client, &format!("SENTINEL GET-MASTER-ADDR-BY-NAME {name}"))
@@ -38,8 +37,7 @@ fn every_node_names_the_leader_as_master_and_tells_when_it_is_lost() {
         door.call(listener, "SUBSCRIBE +switch-master");
     }
     door.crash(old);
-    door.pass(2_000);
-    door.update_view();
+    door.update_view_after(2_000);
     door.pass(1_000);
     let new = door.cluster.leader(group).unwrap();
     assert_eq!(named(&mut door, 1, "jobs"), address(new));
@@ -57,12 +55,10 @@ fn a_node_that_is_cut_off_closes_the_connections_of_blocked_workers() {
     for mut door in doors(3) {
         let workers = [1, 1].map(|node| door.connect_to(node));
         door.ask(workers[0], "BLPOP a 0");
-        door.ask(workers[1], "BLPOP b c 0");
-        door.pass(100);
+        door.ask_and_pass(workers[1], "BLPOP b c 0", 100);
         door.crash(NodeId(2));
         door.crash(NodeId(3));
-        door.pass(2_000);
-        door.update_view();
+        door.update_view_after(2_000);
         door.pass(2_900);
         assert_eq!(door.closed, []);
         door.pass(6_000);
@@ -80,12 +76,10 @@ fn address(node: NodeId) -> String {
 
 #[test]
 fn a_plain_client_sees_and_reaches_the_clients_of_all_nodes() {
-    let mut door = warmed(Door::on_every_node(cluster(3, 1), 0));
-    let [asker, worker, other] = [1, 2, 3].map(|node| door.connect_to(node));
+    let (mut door, [asker, worker, other]) = warm_door(3, 1).with_clients_at([1, 2, 3]);
     let ids = [asker, worker, other].map(|it| door.call(it, "CLIENT ID")[1..].to_owned());
     door.call(worker, "CLIENT SETNAME worker");
-    door.ask(worker, "BLPOP jobs 0");
-    door.pass(50);
+    door.ask_and_pass(worker, "BLPOP jobs 0", 50);
     let list = door.call(asker, "CLIENT LIST");
     assert!(ids.iter().all(|id| list.matches(&format!("id={id} addr")).count() == 1), "{list}");
     assert!(list.contains("name=worker"), "{list}");
@@ -102,8 +96,7 @@ fn a_plain_client_sees_and_reaches_the_clients_of_all_nodes() {
 
 #[test]
 fn the_commands_of_scripts_are_counted_shown_and_logged_once() {
-    for mut door in doors(3) {
-        let [client, monitor, limited] = [2, 2, 2].map(|node| door.connect_to(node));
+    for (mut door, [client, monitor, limited]) in doors_with_clients(3, [2, 2, 2]) {
         door.call(monitor, "MONITOR");
         let script = "\"redis.call('incr','a') redis.pcall('llen','a') redis.call('Incr','b')\"";
         assert_eq!(door.call(client, &format!("EVAL {script} 2 a b")), "$-1");
@@ -124,8 +117,7 @@ fn the_commands_of_scripts_are_counted_shown_and_logged_once() {
 
 #[test]
 fn scripts_may_ask_about_the_server() {
-    for mut door in doors(3) {
-        let client = door.connect_to(2);
+    for (mut door, [client]) in doors_with_clients(3, [2]) {
         let script =
             "\"redis.call('set','a',redis.call('info','server')) return redis.call('wait',0,0)\"";
         assert!(door.call(client, &format!("EVAL {script} 1 a")).starts_with(':'));
@@ -136,8 +128,7 @@ fn scripts_may_ask_about_the_server() {
 
 #[test]
 fn saving_has_nothing_left_to_do() {
-    let mut door = Door::atomic(3);
-    let client = door.connect(1);
+    let (mut door, client) = Door::atomic(3).with_client();
     door.script(
         client,
         "SAVE => +OK
@@ -152,14 +143,12 @@ fn saving_has_nothing_left_to_do() {
 
 #[test]
 fn counters_are_those_of_redis() {
-    for mut door in doors(3) {
-        let [client, one, other] = [1, 1, 1].map(|node| door.connect_to(node));
+    for (mut door, [client, one, other]) in doors_with_clients(3, [1, 1, 1]) {
         door.call(client, "MULTI\r\nSET a 1\r\nSET b 1\r\nEXEC");
         assert!(info(&mut door, client, "cmdstat_set").starts_with("calls=2,"));
 
         door.ask(one, "BLPOP {c}x {c}y 0");
-        door.ask(other, "BLPOP {c}y 0");
-        door.pass(50);
+        door.ask_and_pass(other, "BLPOP {c}y 0", 50);
         assert_eq!(info(&mut door, client, "total_blocking_keys"), "2");
 
         door.call(client, "HELLO 3\r\nCLIENT TRACKING ON\r\nGET a\r\nGET b");
@@ -173,8 +162,7 @@ fn counters_are_those_of_redis() {
 
 #[test]
 fn what_only_reads_needs_no_right_to_write_and_passes_a_pause() {
-    for mut door in doors(3) {
-        let (admin, reader) = (door.connect_to(1), door.connect_to(1));
+    for (mut door, [admin, reader]) in doors_with_clients(3, [1, 1]) {
         door.call(admin, "PFADD a x\r\nACL SETUSER reader on nopass %R~* +@all");
         assert_eq!(door.call(reader, "AUTH reader any\r\nPFCOUNT a b"), "+OK :1");
 
@@ -188,8 +176,7 @@ fn what_only_reads_needs_no_right_to_write_and_passes_a_pause() {
 
 #[test]
 fn a_keyed_subcommand_counts_for_its_container() {
-    let mut door = Door::atomic(1);
-    let client = door.connect(1);
+    let (mut door, client) = Door::atomic(1).with_client();
     door.say(client, "SET a 1\r\nOBJECT ENCODING a\r\nOBJECT REFCOUNT a");
     let counts = door.say(client, "INFO commandstats");
     assert!(counts.contains("cmdstat_object:calls=2,"), "{counts}");

@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 
 use expect_test::expect_file;
 use sunstar::base::call::arguments_of;
-use sunstar::base::{AlignedBuf, ClusterVersion, ConnectionId, GroupId, NodeId, Slot};
+use sunstar::base::{AlignedBuf, ClusterVersion, ConnectionId, GroupId, Slot};
 use sunstar::wire::client::{FOLLOWS, Operation, OperationKind, Request, parse_request};
 use sunstar::wire::frame::{FrameKind, trusted_frames};
 
@@ -71,9 +71,7 @@ fn with_stale_map() -> Door {
 fn move_slot_of_b(door: &mut Door, to: GroupId) {
     let slot = Slot::of_key(b"b");
     door.cluster.move_slot(slot, to);
-    door.cluster.run_until(20_000, |cluster| {
-        cluster.reactor(NodeId(1)).served_slots(to).is_some_and(|slots| slots.contains(slot))
-    });
+    door.cluster.run_until(20_000, |cluster| cluster.serves(to, slot));
 }
 
 fn trace_of(door: &mut Door, number: u64, case: &str) -> String {
@@ -97,8 +95,7 @@ fn trace_of(door: &mut Door, number: u64, case: &str) -> String {
 /// Writes a line for each frame, with the number of its round, and then the replies.
 fn follow(door: &mut Door, client: ConnectionId, commands: &str, trace: &mut String) {
     door.frames.clear();
-    door.ask(client, commands);
-    door.pass(0);
+    door.ask_and_pass(client, commands, 0);
     let mut round = 0;
     for _ in 0..5_000 {
         let frames = frames_in(&std::mem::take(&mut door.frames));

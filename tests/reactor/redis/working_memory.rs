@@ -3,26 +3,21 @@
 use sunstar::base::eviction::POLICIES;
 use sunstar::base::{ConnectionId, NodeId};
 
-use super::eviction::{MAXMEMORY, configure, data, each, fill, left, limited, number};
-use super::rivals::{begin_move, cluster, doors, interrupt, multi, owner, serves, warmed};
+use super::eviction::{MAXMEMORY, configure, data, each, fill, left, limited_door, number};
+use super::rivals::{
+    begin_move, cluster, doors, doors_with_clients, interrupt, multi, owner, serves, warmed,
+};
 use crate::front_door::Door;
 
 const MIB: u64 = 1 << 20;
 
-fn evicted(door: &Door) -> u64 {
-    door.cluster.ids().iter().map(|&node| door.cluster.brief_status(node).evicted_keys).sum()
-}
-
-/// One node with three groups and so much `--memory`.
-fn small_node(memory: u64) -> Door {
-    small_node_of(3, memory)
-}
-
-fn small_node_of(groups: u32, memory: u64) -> Door {
+/// Starts one node with `--memory`, `maxmemory` and an eviction policy, and connects a client.
+fn small_node(groups: u32, memory: u64, maxmemory: u64, policy: &str) -> (Door, ConnectionId) {
     let mut cluster = cluster(1, groups);
-    cluster.memory_max = memory;
-    cluster.restart_all();
-    warmed(Door::on_every_node(cluster, 0))
+    cluster.restart_with_memory(memory);
+    let mut door = warmed(Door::on_every_node(cluster, 0));
+    let client = configure(&mut door, maxmemory, policy);
+    (door, client)
 }
 
 /// Adds an entry of 50 KB to the stream `{a}jobs`, and returns whether there was room.
@@ -51,14 +46,13 @@ fn a_long_reply_does_not_evict_the_stream_that_it_is_from() {
         add_jobs(&mut door, client, 55);
         assert_eq!(read_jobs(&mut door, client), 55);
         door.pass(100);
-        assert_eq!((number(&mut door, client, "XLEN {a}jobs"), evicted(&door)), (55, 0));
+        assert_eq!((number(&mut door, client, "XLEN {a}jobs"), door.evicted_keys()), (55, 0));
     }
 }
 
 #[test]
 fn a_key_that_is_in_two_groups_while_its_gateway_stalls_counts_once() {
-    let mut door = warmed(Door::on_every_node(cluster(3, 3), 0));
-    let client = limited(&mut door, "allkeys-random");
+    let (mut door, client) = limited_door(3, 3, "allkeys-random");
     assert_eq!(door.call(client, "SETRANGE a 299999 x"), ":300000");
     let mut was_twice = false;
     for step in 0..16 {
@@ -80,13 +74,12 @@ fn a_key_that_is_in_two_groups_while_its_gateway_stalls_counts_once() {
         }
     }
     assert!(was_twice);
-    assert_eq!(evicted(&door), 0);
+    assert_eq!(door.evicted_keys(), 0);
 }
 
 #[test]
 fn a_node_whose_replicas_lag_by_different_amounts_has_nothing_evicted() {
-    let mut door = warmed(Door::on_every_node(cluster(3, 3), 0));
-    let client = limited(&mut door, "allkeys-lru");
+    let (mut door, client) = limited_door(3, 3, "allkeys-lru");
     let [old, new] = [3, 1].map(|node| {
         let is_led = |key: &&str| door.cluster.leader(owner(&door, key)) == Some(NodeId(node));
         ["a", "b", "c"].into_iter().find(is_led).expect("each node leads a group")
@@ -99,26 +92,27 @@ fn a_node_whose_replicas_lag_by_different_amounts_has_nothing_evicted() {
     assert_eq!(door.call(client, &format!("SETRANGE {new} 299999 x")), ":300000");
     door.pass(2_500);
     assert!(data(&door, NodeId(2)) > MAXMEMORY);
-    assert_eq!((number(&mut door, client, &format!("STRLEN {new}")), evicted(&door)), (300_000, 0));
+    assert_eq!(
+        (number(&mut door, client, &format!("STRLEN {new}")), door.evicted_keys()),
+        (300_000, 0)
+    );
 }
 
 #[test]
 fn a_slot_that_moves_counts_once() {
-    let mut door = warmed(Door::on_every_node(cluster(3, 3), 0));
-    let client = limited(&mut door, "allkeys-lru");
+    let (mut door, client) = limited_door(3, 3, "allkeys-lru");
     fill(&mut door, client, "{a}", 0..400, "");
     let to = owner(&door, "b");
     begin_move(&mut door, "a", to);
     door.pass(1_000);
     assert!(serves(&door, to, "a"));
-    assert_eq!((left(&mut door, client, "{a}", 0..400), evicted(&door)), (400, 0));
+    assert_eq!((left(&mut door, client, "{a}", 0..400), door.evicted_keys()), (400, 0));
 }
 
 #[test]
 fn a_large_value_takes_the_place_of_others_and_one_that_cannot_fit_takes_none() {
     for (policy, _) in POLICIES.iter().filter(|(_, policy)| policy.is_some()) {
-        let mut door = warmed(Door::on_every_node(cluster(1, 3), 0));
-        let client = limited(&mut door, policy);
+        let (mut door, client) = limited_door(1, 3, policy);
         fill(&mut door, client, "key", 0..400, "EX 9000");
         assert!(door.call(client, "SETRANGE huge 599999 x").starts_with("-OOM"), "{policy}");
         let large = "v".repeat(400_000);
@@ -127,7 +121,7 @@ fn a_large_value_takes_the_place_of_others_and_one_that_cannot_fit_takes_none() 
         let mset = format!("*11\r\n$4\r\nMSET\r\n{}", pairs.concat());
         assert!(door.exchange(client, mset.as_bytes()).starts_with(b"-OOM"), "{policy}");
         door.pass(100);
-        assert_eq!(evicted(&door), 0, "{policy}");
+        assert_eq!(door.evicted_keys(), 0, "{policy}");
 
         door.ask_with(client, &["SET", "large", &large, "EX", "10"]);
         assert_eq!(door.await_replies(client, 1), "+OK");
@@ -139,8 +133,7 @@ fn a_large_value_takes_the_place_of_others_and_one_that_cannot_fit_takes_none() 
 
 #[test]
 fn a_node_at_maxmemory_serves_what_redis_serves_when_it_is_full() {
-    for mut door in doors(1) {
-        let client = door.connect_to(1);
+    for (mut door, [client]) in doors_with_clients(1, [1]) {
         add_jobs(&mut door, client, 55);
         door.call(
             client,
@@ -169,8 +162,7 @@ fn a_node_at_maxmemory_serves_what_redis_serves_when_it_is_full() {
 #[test]
 fn a_stream_that_fills_the_nodes_memory_can_be_drained_and_is_not_evicted_for_that() {
     for policy in ["noeviction", "allkeys-lru"] {
-        let mut door = small_node(8 * MIB);
-        let client = configure(&mut door, 0, policy);
+        let (mut door, client) = small_node(3, 8 * MIB, 0, policy);
         add_jobs(&mut door, client, 120);
         while policy == "noeviction" && add_job(&mut door, client) {}
         door.pass(2_500);
@@ -180,20 +172,19 @@ fn a_stream_that_fills_the_nodes_memory_can_be_drained_and_is_not_evicted_for_th
             assert!(more > 0, "{policy}: after {read} of {length}");
             read += more;
         }
-        assert_eq!(evicted(&door), 0, "{policy}");
+        assert_eq!(door.evicted_keys(), 0, "{policy}");
     }
 }
 
 #[test]
 fn without_maxmemory_a_copy_evicts_other_keys_and_never_its_source() {
-    let mut door = small_node(8 * MIB);
-    let client = configure(&mut door, 0, "allkeys-random");
+    let (mut door, client) = small_node(3, 8 * MIB, 0, "allkeys-random");
     assert_eq!(door.call(client, "SETRANGE a 2999999 x"), ":3000000");
     for command in ["RENAME a b", "RENAME b a", "COPY a {a}copy"] {
         assert_eq!(each(&mut door, client, 0..40, |it| format!("SETRANGE key{it} 99999 x")), 0);
         door.pass(2_500);
-        let (before, reply) = (evicted(&door), door.call(client, command));
-        assert!(!reply.starts_with('-') && evicted(&door) > before, "{command}: {reply}");
+        let (before, reply) = (door.evicted_keys(), door.call(client, command));
+        assert!(!reply.starts_with('-') && door.evicted_keys() > before, "{command}: {reply}");
         door.pass(100);
     }
     assert_eq!(door.call(client, "STRLEN a\r\nSTRLEN {a}copy"), ":3000000 :3000000");
@@ -207,8 +198,7 @@ fn without_maxmemory_a_copy_evicts_other_keys_and_never_its_source() {
 /// Gives a node of 8 MiB `count` keys `own…` of 2 MB in all, fills it with newer keys, and sends `commands`, which must evict
 /// only those. `kind`: the command that makes a key.
 fn assert_own_keys_stay(groups: u32, policy: &str, kind: &str, count: usize, commands: &str) {
-    let mut door = small_node_of(groups, 8 * MIB);
-    let client = configure(&mut door, 0, policy);
+    let (mut door, client) = small_node(groups, 8 * MIB, 0, policy);
     let value = "v".repeat(2_000_000 / count);
     let make = |it| format!("{kind} own{it} {it}{value}\r\nRPUSH {{a}}ids {it}");
     assert_eq!(each(&mut door, client, 0..count, make), 0);
@@ -220,10 +210,10 @@ fn assert_own_keys_stay(groups: u32, policy: &str, kind: &str, count: usize, com
         assert_eq!(door.call(client, &format!("SETRANGE other{other} 49999 x")), ":50000");
     }
     door.pass(2_500);
-    assert_eq!(evicted(&door), 0);
+    assert_eq!(door.evicted_keys(), 0);
     let reply = door.call(client, commands);
     door.pass(100);
-    assert!(!reply.contains('-') && evicted(&door) > 0, "{reply:.200}");
+    assert!(!reply.contains('-') && door.evicted_keys() > 0, "{reply:.200}");
     assert_eq!(left(&mut door, client, "own", 0..count), count);
 }
 
@@ -256,8 +246,7 @@ fn a_transaction_evicts_none_of_the_keys_that_it_only_looks_at() {
 
 /// A node of 16 MiB with 8 MB of data, of which 200 KB are the field `f` of the hash `h`.
 fn cache_with_large_field(maxmemory: u64) -> (Door, ConnectionId) {
-    let mut door = small_node_of(1, 16 * MIB);
-    let client = configure(&mut door, maxmemory, "allkeys-lru");
+    let (mut door, client) = small_node(1, 16 * MIB, maxmemory, "allkeys-lru");
     door.ask_with(client, &["HSET", "h", "f", &"v".repeat(200_000)]);
     assert_eq!(door.await_replies(client, 1), ":1");
     assert_eq!(each(&mut door, client, 0..78, |it| format!("SETRANGE key{it} 99999 x")), 0);
@@ -271,7 +260,7 @@ fn a_call_that_can_never_fit_evicts_nothing_below_maxmemory() {
     let reply = door.call(client, &format!("HGETEX h EX 100 FIELDS 600{}", " f".repeat(600)));
     door.pass(100);
     assert!(reply.starts_with("-OOM"), "{reply:.200}");
-    assert_eq!((number(&mut door, client, "DBSIZE"), evicted(&door)), (79, 0));
+    assert_eq!((number(&mut door, client, "DBSIZE"), door.evicted_keys()), (79, 0));
 }
 
 #[test]
@@ -283,18 +272,21 @@ fn without_maxmemory_a_call_that_can_never_fit_evicts_nothing() {
     for call in [format!("HGETEX h EX 100 FIELDS 600{}", " f".repeat(600)), grow(300)] {
         let reply = door.call(client, &call);
         door.pass(2_500);
-        assert_eq!((number(&mut door, client, "DBSIZE"), evicted(&door)), (79, 0), "{call:.20}");
+        assert_eq!(
+            (number(&mut door, client, "DBSIZE"), door.evicted_keys()),
+            (79, 0),
+            "{call:.20}"
+        );
         assert!(reply.starts_with("-OOM"), "{call:.20}: {reply:.200}");
     }
     // This one reaches its end, so its need is known.
     let reply = door.call(client, &grow(22));
-    assert!(!reply.starts_with('-') && evicted(&door) > 0, "{reply}");
+    assert!(!reply.starts_with('-') && door.evicted_keys() > 0, "{reply}");
 }
 
 #[test]
 fn a_value_that_cannot_fit_twice_evicts_nothing_on_its_way_to_another_group() {
-    let mut door = small_node(8 * MIB);
-    let client = configure(&mut door, 0, "allkeys-lru");
+    let (mut door, client) = small_node(3, 8 * MIB, 0, "allkeys-lru");
     // Zeros would travel as one part.
     door.ask_with(client, &["SET", "a", &"v".repeat(5_000_000)]);
     assert_eq!(door.await_replies(client, 1), "+OK");
@@ -304,15 +296,18 @@ fn a_value_that_cannot_fit_twice_evicts_nothing_on_its_way_to_another_group() {
         let reply = door.call(client, command);
         door.pass(100);
         assert!(reply.starts_with("-OOM"), "{command}: {reply}");
-        assert_eq!((number(&mut door, client, "DBSIZE"), evicted(&door)), (21, 0), "{command}");
+        assert_eq!(
+            (number(&mut door, client, "DBSIZE"), door.evicted_keys()),
+            (21, 0),
+            "{command}"
+        );
     }
 }
 
 #[test]
 fn a_command_that_one_member_cannot_hold_evicts_nothing_on_the_others() {
     let mut cluster = cluster(3, 1);
-    cluster.memory_max = 16 * MIB;
-    cluster.restart_all();
+    cluster.restart_with_memory(16 * MIB);
     cluster.crash(NodeId(3));
     cluster.memory_max = 8 * MIB;
     cluster.start(NodeId(3));
@@ -320,11 +315,11 @@ fn a_command_that_one_member_cannot_hold_evicts_nothing_on_the_others() {
     let client = configure(&mut door, 0, "allkeys-lru");
     assert_eq!(each(&mut door, client, 0..60, |it| format!("SETRANGE key{it} 99999 x")), 0);
     door.pass(2_500);
-    assert_eq!(evicted(&door), 0);
+    assert_eq!(door.evicted_keys(), 0);
     let reply = door.call(client, "SETRANGE large 11999999 x");
     door.pass(100);
     assert!(reply.starts_with("-OOM"), "{reply}");
-    assert_eq!((number(&mut door, client, "DBSIZE"), evicted(&door)), (60, 0));
+    assert_eq!((number(&mut door, client, "DBSIZE"), door.evicted_keys()), (60, 0));
 }
 
 #[test]
@@ -332,7 +327,7 @@ fn a_script_that_changes_one_large_field_again_and_again_needs_room_for_one_copy
     let (mut door, client) = cache_with_large_field(0);
     let script = "for i=1,600 do redis.call('HEXPIRE',KEYS[1],100+i,'FIELDS',1,'f') end return 7";
     assert_eq!(door.call(client, &format!("EVAL \"{script}\" 1 h")), ":7");
-    assert_eq!(evicted(&door), 0);
+    assert_eq!(door.evicted_keys(), 0);
 }
 
 /// A command whose working memory is larger than what `maxmemory` leaves free. `key` has the one large value.
@@ -374,7 +369,7 @@ fn under_each_policy_only_data_counts_and_the_limit_holds() {
             assert!(!reply.starts_with('-'), "{:.60}: {reply}", command.join(" "));
         }
         door.pass(100);
-        assert_eq!((number(&mut door, client, "DBSIZE"), evicted(&door)), (201, 0));
+        assert_eq!((number(&mut door, client, "DBSIZE"), door.evicted_keys()), (201, 0));
 
         let grow = |it| format!("EVAL \"{GROW}\" 1 more{it} {}", it % 2);
         let refused = (0..30).map(|it| each(&mut door, client, it..it + 1, grow)).sum::<usize>();
@@ -387,8 +382,7 @@ fn under_each_policy_only_data_counts_and_the_limit_holds() {
 
 #[test]
 fn a_transaction_that_prepares_slot_by_slot_is_refused_for_all_that_it_adds_to_a_group() {
-    let mut door = warmed(Door::on_every_node(cluster(1, 3), 0));
-    let client = limited(&mut door, "noeviction");
+    let (mut door, client) = limited_door(1, 3, "noeviction");
     let writes = (0..60).map(|it| format!("SETRANGE key:{it} 99999 x")).collect::<Vec<_>>();
     let replies = door.call(client, &multi(&writes.join("; ")));
     assert!(replies.contains("OOM"), "{replies}");
@@ -404,8 +398,7 @@ const GROW: &str = "redis.call('SETRANGE',KEYS[1],49999,'x') if ARGV[1]=='1' the
 
 #[test]
 fn without_eviction_a_key_that_is_in_two_groups_leaves_room_for_other_writes() {
-    let mut door = warmed(Door::on_every_node(cluster(3, 3), 0));
-    let client = limited(&mut door, "noeviction");
+    let (mut door, client) = limited_door(3, 3, "noeviction");
     assert_eq!(door.call(client, "SETRANGE a 299999 x"), ":300000");
     let mut was_twice = false;
     for step in 0..16 {
