@@ -40,6 +40,7 @@ use resp::RespClient;
 pub use keys::Distribution;
 pub use options::{LoadError, LoadOptions, Protocol, Workload};
 pub use report::{Progress, Report};
+pub use sunstar_cli::{access, byte_size, ports};
 
 /// Loads a cluster as `options` say; `progress` is called about once a second.
 ///

@@ -134,11 +134,6 @@ impl Collection {
         value.try_into().map_or(f64::NAN, f64::from_le_bytes)
     }
 
-    /// Whether Redis 8.8 and other versions need different encodings of it. Neither reads the other's.
-    pub fn is_disputed(&self) -> bool {
-        self.kind == Type::Stream && self.run().any(|entry| entry.is_disputed())
-    }
-
     pub(crate) fn first_value_mut(&mut self) -> &mut [u8] {
         let [name, value] = self.sizes[0];
         &mut self.bytes[name..name + value]

@@ -44,7 +44,7 @@ impl<W: Write> Writer<W> {
         writer
     }
 
-    /// Chooses who can read [disputed](Collection::is_disputed) streams: Redis 8.8 or, by default, all others.
+    /// Chooses who can read [disputed](Element::is_disputed) streams: Redis 8.8 or, by default, all others.
     #[must_use]
     pub fn for_redis_8_8(self, is_for_redis_8_8: bool) -> Self {
         Self { is_for_redis_8_8, ..self }

@@ -242,7 +242,8 @@ impl Target {
             return Ok(0);
         };
         let now = WallTime(date_ms.saturating_add(1).saturating_mul(1_000));
-        let (mut dry_run, mut lost) = (DryRun::new(version::probe_backup_formats(&mut self.client)?, now), 0);
+        let (mut dry_run, mut lost) =
+            (DryRun::new(version::probe_backup_formats(&mut self.client)?, now), 0);
         backup.for_each_slot("comparing", |content| {
             let slot = content.slot();
             if has_changed(slot) {

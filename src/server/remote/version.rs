@@ -51,6 +51,8 @@ fn error_reply(client: &mut Client, probe: Command<'_>) -> Result<String, Failur
     match client.wait(ticket).and_then(Answer::into_reply).map(|reply| reply.value) {
         Ok(Reply::Error(error)) => Ok(error),
         Ok(_) | Err(ClientError::Rejected(Rejection::Malformed)) => Ok(String::new()),
-        Err(error) => Err(Failure::failed(format!("cannot detect the version of the target: {error}"))),
+        Err(error) => {
+            Err(Failure::failed(format!("cannot detect the version of the target: {error}")))
+        }
     }
 }

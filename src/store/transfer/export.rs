@@ -56,11 +56,6 @@ impl SlotExport {
         Self::new(slot, table.map_or_else(Table::new, Table::clone), false, WallTime(0))
     }
 
-    /// The slot.
-    pub const fn slot(&self) -> Slot {
-        self.slot
-    }
-
     /// Whether the slot was frozen, so that its content is the last.
     pub const fn is_final(&self) -> bool {
         self.is_final

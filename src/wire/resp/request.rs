@@ -115,11 +115,6 @@ impl RequestParser {
         Some((self.position, passing))
     }
 
-    /// How many arguments the command has, its name included.
-    pub fn len(&self) -> usize {
-        self.arguments.len()
-    }
-
     /// Whether there is nothing to execute.
     pub fn is_empty(&self) -> bool {
         self.arguments.is_empty()

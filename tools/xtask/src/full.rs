@@ -163,8 +163,10 @@ pub(crate) fn likeness(context: &Context, arguments: &[&str]) -> Result<()> {
 fn types(context: &Context) -> Result<()> {
     let (shell, server) = (&context.shell, server_for_scripts(context)?);
     let redis = programs::REDIS.get(context)?;
-    let python = programs::python(context, "types", &["-r", "tests/system/types/requirements.txt"])?;
-    cmd!(shell, "{python} tests/system/types/streams.py {server} {redis} --commands 10000").run()?;
+    let python =
+        programs::python(context, "types", &["-r", "tests/system/types/requirements.txt"])?;
+    cmd!(shell, "{python} tests/system/types/streams.py {server} {redis} --commands 10000")
+        .run()?;
     cmd!(shell, "{python} tests/system/types/queues.py {server}").run()?;
     cmd!(shell, "{python} tests/system/types/consumers.py {server}").run()?;
     for queue in ["celery", "huey"] {
