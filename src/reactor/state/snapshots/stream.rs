@@ -173,9 +173,9 @@ impl fmt::Debug for LoadedSnapshot {
 pub(crate) enum LoadError {
     #[error(transparent)]
     File(#[from] wal::SnapshotError),
-    #[error("{0}")]
+    #[error("{1}")]
     Contents(GroupId, kv::RestoreError),
-    #[error("{0}")]
+    #[error("{1}")]
     Annex(GroupId, String),
     #[error("{1}")]
     Cut(GroupId, CutError),

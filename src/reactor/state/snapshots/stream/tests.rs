@@ -89,3 +89,9 @@ fn the_format_is_the_one_written_down(version: ClusterVersion, file: &ExpectFile
     assert_eq!(loaded.machine.annex()[..], annex()[..]);
     assert_eq!(loaded.machine.state_hash(), machine.state_hash());
 }
+
+#[test]
+fn a_load_error_prints_its_reason() {
+    let error = LoadError::Annex(GroupId(1), "it is truncated".to_owned());
+    assert_eq!(error.to_string(), "it is truncated");
+}
