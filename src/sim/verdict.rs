@@ -122,15 +122,14 @@ impl fmt::Display for Limits {
         if let Some(until) = self.commands_until {
             parts.push(format!("no command after {}", Moment(until)));
         }
-        if self.sparse {
-            parts.push("sparse".to_owned());
-        }
-        if self.lives {
-            parts.push("lives".to_owned());
-        }
-        if self.supervised {
-            parts.push("supervised".to_owned());
-        }
+        let modes = [
+            (self.sparse, "sparse"),
+            (self.lives, "lives"),
+            (self.supervised, "supervised"),
+            (self.spreading, "spreading"),
+        ];
+        parts.extend(modes.iter().filter(|(is_on, _)| *is_on).map(|&(_, name)| name.to_owned()));
+        parts.extend(self.groups.map(|groups| format!("{groups} groups")));
         if let Some(changes) = self.map_changes {
             parts.push(format!("{changes} changes of the shard map"));
         }
@@ -163,6 +162,8 @@ mod tests {
     #[test]
     fn limits_say_what_is_left_out() {
         assert_eq!(Limits::default().to_string(), "all of it");
+        let wide = Limits { spreading: true, groups: Some(12), ..Limits::default() };
+        assert_eq!(wide.to_string(), "spreading; 12 groups");
         let limits = Limits {
             faults_until: Some(Micros(1_500_000)),
             without: ["pause", "crash"].map(str::to_owned).into(),
